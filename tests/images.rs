@@ -44,9 +44,9 @@ use directory::{Directory, Name, Step};
 #[cfg(feature = "nodes")]
 use native::Outcome;
 use raft_kv_core::api::{self, Command, Condition};
+use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::{Index, NodeId, Term};
 use raft_kv_core::raft::{Entry, HardState, Payload};
-use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{DiskWrite, Snapshot};
 use raft_kv_testbed::sweep;
@@ -134,7 +134,10 @@ fn saves() -> Run {
     let hard_state = Some(HardState { term: Term(1), vote: None });
     let mut writes = vec![DiskWrite { hard_state, ..DiskWrite::default() }];
     let mut state = Snapshot::default();
-    state.store.set_value_limits(ValueLimits { inline_bytes_max: 0, ..ValueLimits::default() });
+    state
+        .store
+        .values_mut()
+        .set_limits(ValueLimits { inline_bytes_max: 0, ..ValueLimits::default() });
     for keys in ["a b c", "a b", "d", "a b d", "c", "a"] {
         let first = state.meta.last.index.next();
         let set = |key: &'static str| {

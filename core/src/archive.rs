@@ -263,7 +263,7 @@ impl Replay {
         &self.state
     }
 
-    /// The store so far, for [`Store::spill_values`].
+    /// The store so far, for [`Values::spill`](crate::values::Values::spill).
     pub fn store_mut(&mut self) -> &mut Store {
         &mut self.state.store
     }

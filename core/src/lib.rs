@@ -116,6 +116,7 @@ pub mod store;
 pub mod telemetry;
 pub mod text;
 pub mod time;
+pub mod values;
 pub mod wal;
 pub mod wire;
 

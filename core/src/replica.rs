@@ -55,6 +55,7 @@ pub use jobs::{Job, JobResult};
 pub use message::{Envelope, PeerBody};
 pub use quota::{DiskCapacity, QuotaMessage};
 pub use repairs::RepairMessage;
+pub use snapshots::flush_values;
 pub use state_check::{StateCheckId, StateCheckMessage};
 pub use undo::UndoInput;
 pub use values::ValueInput;
@@ -294,7 +295,7 @@ impl Replica {
         // The first output only delivers entries, or requests the load that the driver has begun.
         let delivered = raft.output().map_or(applied.index, |output| output.committed.last());
         let (mut store, restored_commit) = (Store::default(), raft.commit_index());
-        store.set_value_limits(config.limits.values);
+        store.values_mut().set_limits(config.limits.values);
         Ok(Self {
             ticks: Ticks::new(raft.log().last()),
             state: State {

@@ -322,7 +322,7 @@ pub struct StoreStatus {
     pub values: ValueStatus,
 }
 
-/// Where a node has its [large values](crate::store::values). The counts begin at its start.
+/// Where a node has its [large values](crate::values). The counts begin at its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValueStatus {
     /// The memory that they take in bytes, including the unsaved ones.

@@ -34,12 +34,14 @@ pub mod capacity;
 mod changes;
 mod claims;
 mod digest;
+pub mod footprint;
 mod history;
 pub mod lease;
 mod mvcc;
 mod page;
 mod quota;
 mod read;
+pub(crate) mod references;
 pub mod restore;
 pub mod session;
 mod stamp;
@@ -47,8 +49,6 @@ pub(crate) mod state;
 mod txn;
 pub mod undo;
 mod usage;
-pub(crate) mod value;
-pub mod values;
 pub(crate) mod version;
 pub mod watch;
 
@@ -65,8 +65,8 @@ use crate::store::lease::Leases;
 use crate::store::mvcc::Mvcc;
 use crate::store::session::Sessions;
 use crate::store::stamp::Stamps;
-use crate::store::value::Value;
 use crate::time::ClusterTime;
+use crate::values::{Value, Values};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::hint::black_box;
@@ -83,6 +83,8 @@ const HOLES_DIVISOR: u64 = 8;
 #[derive(Clone, Debug, Default)]
 pub struct Store {
     mvcc: Mvcc,
+    /// The bytes behind the handles in `mvcc`. Where they are is local to this node.
+    values: Values,
     leases: Leases,
     claims: Claims,
     sessions: Sessions,
@@ -188,7 +190,7 @@ impl Store {
     /// Frees compacted changes for about `work_max` units of [work](WorkBudget), but none that a
     /// read at `pinned` or later needs.
     pub fn collect_garbage(&mut self, pinned: Revision, work_max: usize) {
-        self.mvcc.collect_garbage(pinned, work_max.max(1));
+        self.mvcc.collect_garbage(pinned, work_max.max(1), |handle| self.values.release(handle));
     }
 
     /// Does a bounded part of the work that lets the allocator free sparsely used pages. Returns
@@ -205,7 +207,7 @@ impl Store {
 
     /// Whether the store with its holes may take much more than its capacity.
     pub(crate) fn must_defragment(&self) -> bool {
-        let excess = self.mvcc.hole_bytes().saturating_sub(self.unused_bytes());
+        let excess = self.mvcc.hole_bytes().saturating_sub(self.footprint().unused_bytes());
         self.memory_limit().is_some_and(|capacity| excess > capacity / HOLES_DIVISOR * 3 / 2)
     }
 
@@ -242,19 +244,21 @@ impl Store {
         self.leases.by_id().len()
     }
 
-    /// The approximate size of the keys and their history with all values, in bytes.
-    pub fn bytes(&self) -> usize {
-        self.mvcc.live_bytes() + self.mvcc.history_bytes()
-    }
-
-    /// The same without the [large values](values::SMALL_BYTES_MAX): what is always in memory.
-    pub fn index_bytes(&self) -> u64 {
-        self.bytes() as u64 - self.mvcc.live_large_bytes() - self.mvcc.history_large_bytes()
-    }
-
     /// The most [work](WorkBudget) that one scan can take.
     pub(crate) fn scan_work(&self) -> usize {
-        self.mvcc.index().len() + self.mvcc.history().len() + self.bytes() / BYTES_PER_UNIT
+        self.mvcc.index().len()
+            + self.mvcc.history().len()
+            + self.footprint().data_bytes() / BYTES_PER_UNIT
+    }
+
+    /// The large values.
+    pub fn values(&self) -> &Values {
+        &self.values
+    }
+
+    /// The large values, to manage their cache and their files. That changes no result.
+    pub fn values_mut(&mut self) -> &mut Values {
+        &mut self.values
     }
 
     /// The session table.

@@ -603,7 +603,7 @@ impl Checker {
         check_order(tracked, view)?;
         // A disk that was full until this step has had no chance to store a snapshot yet.
         let disk_is_full = tracked.disk_is_full || view.disk_is_full;
-        self.store_bytes_max = self.store_bytes_max.max(view.store.bytes());
+        self.store_bytes_max = self.store_bytes_max.max(view.store.footprint().data_bytes());
         if !self.is_mid_step {
             bounds::check_node(view, disk_is_full, self.store_bytes_max, &self.limits)?;
         }

@@ -17,10 +17,10 @@ pub(crate) use values::{BadBytes, MISSING, ValueFiles, lacks_a_file, with_bad_by
 use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::{EntryId, Incarnation, Index, WriteSeq};
 use raft_kv_core::raft::{Durable, SnapshotMeta};
 use raft_kv_core::store::undo::{UndoHistory, UndoWrite};
-use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{
@@ -204,7 +204,7 @@ impl Disk {
     /// Reads the snapshot that the log describes as `meta`. All its value files must be there.
     pub(crate) fn read_snapshot(&self, meta: &SnapshotMeta) -> Result<Snapshot, String> {
         let snapshot = self.decode_snapshot(meta)?;
-        let unreadable = snapshot.store.value_files().unreadable().next();
+        let unreadable = snapshot.store.values().files().unreadable().next();
         unreadable.map_or(Ok(snapshot), |corruption| Err(corruption.to_string()))
     }
 
@@ -225,9 +225,9 @@ impl Disk {
 
     /// Moves the values of a state that the node is loading into files, if they are many.
     pub(crate) fn spill(&mut self, loaded: &mut Snapshot, sometimes: &mut Sometimes) {
-        let before = loaded.store.dirty_bytes();
-        loaded.store.spill_values(&mut self.synced.values).expect("the disk has space");
-        sometimes.hit_if(loaded.store.dirty_bytes() < before, Point::ValuesSpilled);
+        let before = loaded.store.values().dirty_bytes();
+        loaded.store.values_mut().spill(&mut self.synced.values).expect("the disk has space");
+        sometimes.hit_if(loaded.store.values().dirty_bytes() < before, Point::ValuesSpilled);
     }
 
     /// Takes the local snapshot that has become durable since the last call, if any.
@@ -269,11 +269,11 @@ impl Disk {
         undo: Option<UndoHistory>,
         save: &mut dyn FnMut(UndoWrite),
     ) -> Result<Snapshot, ReplayError> {
-        saved.store.set_value_limits(self.value_limits);
+        saved.store.values_mut().set_limits(self.value_limits);
         let mut rebuild = Rebuild::new(self.salt(), saved, last, undo);
         for (number, segment) in &self.synced.segments {
             rebuild.push(*number, &segment.read(), save)?;
-            let spilled = rebuild.store_mut().spill_values(&mut self.synced.values);
+            let spilled = rebuild.store_mut().values_mut().spill(&mut self.synced.values);
             spilled.expect("the disk has space");
         }
         rebuild.finish()
@@ -301,7 +301,7 @@ impl Disk {
         sometimes
             .hit_if(!self.synced.snapshots.keys().all(is_referenced), Point::SnapshotUnreferenced);
         self.synced.snapshots.retain(|name, _| is_referenced(name));
-        let listed = snapshot.as_ref().map(|it| it.store.value_files().clone());
+        let listed = snapshot.as_ref().map(|it| it.store.values().files().clone());
         self.synced.values.on_stored(&listed.unwrap_or_default());
         sometimes.hit_if(self.synced.values.retire(), Point::ValueFileUnreferenced);
         (self.synced.saved, self.synced.unreported) = (None, None);
@@ -480,7 +480,8 @@ impl Disk {
             }
         }
         if let Some(Op::StoreSnapshot(mut snapshot)) = unfinished {
-            sometimes.hit_if(snapshot.store.dirty_bytes() > 0, Point::CrashDuringValueFiles);
+            sometimes
+                .hit_if(snapshot.store.values().dirty_bytes() > 0, Point::CrashDuringValueFiles);
             self.synced.flush_values(&mut snapshot);
         }
     }

@@ -10,9 +10,8 @@ pub use storage::{Resource, StorageEvent, StorageOptions};
 
 use crate::random::{Purpose, Random, mix};
 use raft_kv_core::api::Caller;
-use raft_kv_core::config::{Extensions, Limits, Timing};
+use raft_kv_core::config::{Extensions, Limits, Timing, ValueLimits};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::store::values::ValueLimits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

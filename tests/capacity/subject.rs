@@ -113,7 +113,7 @@ impl Subject {
 
     /// What the capacity counts, and the stated sizes of the state that has limits of its own.
     fn counted(&self) -> u64 {
-        self.store.total_bytes()
+        self.store.footprint().total_bytes()
             + self.store.sessions().len() as u64 * 288
             + self.callers_max * (96 + NAME_BYTES_MAX as u64)
             + self.auth_bytes * 4
@@ -128,12 +128,15 @@ impl Subject {
             store.clone().apply(index, store.last_command_time(), &renewal).1.unwrap();
             store
         });
-        assert!(restored == self.store && restored.total_bytes() == self.store.total_bytes());
+        assert!(
+            restored == self.store
+                && restored.footprint().total_bytes() == self.store.footprint().total_bytes()
+        );
         let overshoot = if self.has_claims { OVERSHOOT_BYTES } else { 0 };
         let mut line = String::new();
         for (what, bytes, base, percent_max) in [
-            ("counted/capacity", self.store.total_bytes(), CAPACITY + overshoot, 107),
-            ("heap/estimate", heap, self.store.heap_bytes(), 100),
+            ("counted/capacity", self.store.footprint().total_bytes(), CAPACITY + overshoot, 107),
+            ("heap/estimate", heap, self.store.footprint().heap_bytes(), 100),
             ("heap", heap, counted, 125),
             ("snapshot", bytes.len() as u64, counted, 125),
             ("restart", (restart as u64).saturating_sub(DECODER_BYTES), counted, 125),

@@ -9,9 +9,10 @@ use parts::{Version, change_part, first_part, key_part, lease_part, session_part
 use raft_kv_core::api::{Caller, Command, Condition, Op, Put, Session, Settings, Write};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use raft_kv_core::replica::flush_values;
 use raft_kv_core::store::Store;
-use raft_kv_core::store::values::MemoryValues;
 use raft_kv_core::time::ClusterTime;
+use raft_kv_core::values::MemoryValues;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::{Decoder, Encoder, SnapshotError, decode, encode, length};
 use rand_core::{Rng as _, SeedableRng as _};
@@ -35,7 +36,7 @@ fn local_snapshot_and_its_value_file_match_the_golden_file() {
         let write = Write::set(key.into(), key.repeat(200).into(), Condition::Any);
         apply(&mut store, index, &Command::new(None, write));
     }
-    store.flush_values(&mut files, u64::MAX).unwrap();
+    flush_values(&mut store, &mut files, u64::MAX).unwrap();
     let mut encoder = Encoder::local(Snapshot { meta: meta(), store }, usize::MAX);
     let (local, _) = encoder.chunk(0).unwrap().unwrap();
     let named = [("local snapshot", &local[..]), ("value file", &files[&1][..])];
@@ -57,7 +58,10 @@ fn encoding_does_not_depend_on_how_much_garbage_is_collected() {
         other.collect_garbage(Revision(u64::MAX), 1);
         assert_eq!(encode(&meta(), &other), encode(&meta(), &store()));
     }
-    assert!(other.bytes() < store().bytes(), "there was no garbage");
+    assert!(
+        other.footprint().data_bytes() < store().footprint().data_bytes(),
+        "there was no garbage"
+    );
 }
 
 /// The checksum pins what the other golden files have no sample of, such as the digest of a long

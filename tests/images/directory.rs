@@ -1,9 +1,10 @@
 //! An in-memory model of a data directory, and of the file operations on it.
 
 use crate::cluster::DurableState;
+use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::store::values::{MemoryValues, ValueLimits};
+use raft_kv_core::values::MemoryValues;
 use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{Replayed, Snapshot, Tail, replay};
 use std::collections::BTreeMap;
@@ -122,7 +123,11 @@ impl Directory {
         let mut decoder = Decoder::for_node(ValueLimits::default());
         let decoded = decoder.push(bytes).and_then(|()| decoder.finish_in(&self.values()));
         let snapshot = decoded.map_err(|error| error.to_string())?;
-        snapshot.store.verify_values().map_err(|error| error.to_string())?;
+        snapshot
+            .store
+            .values()
+            .verify(&snapshot.store.live_values())
+            .map_err(|error| error.to_string())?;
         Ok(snapshot)
     }
 

@@ -9,9 +9,9 @@ use crate::native::{self, Outcome};
 use crate::syscalls::{Call, bypassing};
 use raft_kv_client::{Client, ClientError};
 use raft_kv_core::api::{self, Command, Condition};
+use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::{Index, Term};
 use raft_kv_core::raft::{Entry, HardState, Payload};
-use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{DiskWrite, Snapshot};
 use raft_kv_launcher::{Port, WAIT_TIMEOUT, wait_until};
@@ -159,7 +159,7 @@ struct Checkpoints<'a> {
 
 impl Checkpoints<'_> {
     fn run(&mut self) -> Result<(), NodeError> {
-        self.state.store.set_value_limits(Self::limits());
+        self.state.store.values_mut().set_limits(Self::limits());
         self.with_storage(Self::purge_in_two_checkpoints)?;
         self.with_storage(Self::restart_and_install)
     }
@@ -248,8 +248,8 @@ impl Checkpoints<'_> {
     fn checkpoint(&mut self, storage: &mut StandaloneStorage) -> Result<Vec<u64>, NodeError> {
         self.wait_for_background_work();
         let files = storage.checkpoint(self.state.clone())?;
-        let numbers = files.files().map(|(number, _)| number).collect();
-        self.state.store.adopt_files(files);
+        let numbers = files.iter().map(|(number, _)| number).collect();
+        self.state.store.values_mut().adopt_files(files);
         Ok(numbers)
     }
 
@@ -257,7 +257,7 @@ impl Checkpoints<'_> {
     /// deletion would otherwise queue behind that work, and the node could stop before its turn.
     fn wait_for_background_work(&self) {
         let member = self.disk.path().join("member");
-        let listed = self.state.store.value_files().files().count();
+        let listed = self.state.store.values().files().iter().count();
         wait_until("the writer is idle", || {
             self.disk.injected().is_some()
                 || (count_files(&member, |name| name.starts_with("spare-")) == 3

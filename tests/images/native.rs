@@ -102,7 +102,9 @@ fn read(
     snapshot: Option<StoredSnapshot>,
 ) -> Result<cluster::DurableState, RecoveryError> {
     let snapshot = snapshot.map(|snapshot| snapshot.read(|| true)).transpose()?;
-    let verified = snapshot.iter().try_for_each(|snapshot| snapshot.store.verify_values());
+    let verified = snapshot
+        .iter()
+        .try_for_each(|snapshot| snapshot.store.values().verify(&snapshot.store.live_values()));
     verified.map_err(|corruption| RecoveryError::Corrupt(corruption.to_string()))?;
     Ok(cluster::DurableState::new(durable, snapshot))
 }

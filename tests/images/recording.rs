@@ -9,7 +9,8 @@ use crate::cluster::{DurableState, apply};
 use crate::directory::{Directory, FileId, Name, SALT, Step};
 use crate::tape::Tape;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::store::values::{FileSet, MemoryValues};
+use raft_kv_core::replica::flush_values;
+use raft_kv_core::values::{FileSet, MemoryValues};
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{DiskWrite, Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal};
 use std::collections::BTreeMap;
@@ -182,7 +183,7 @@ impl Driver {
     fn batch(&mut self, snapshot_completes: bool, batch: &[&DiskWrite]) {
         let before = self.listed.clone();
         if let Some(snapshot) = self.storing.take_if(|_| snapshot_completes) {
-            self.listed = snapshot.store.value_files().clone();
+            self.listed = snapshot.store.values().files().clone();
             let ops = self.wal.append_stored_snapshot(snapshot.meta.clone());
             self.execute_ops(
                 ops,
@@ -200,8 +201,8 @@ impl Driver {
             self.execute_ops(ops, &write);
         }
         self.sync();
-        for (number, _) in before.files() {
-            if self.listed.files().all(|(listed, _)| listed != number) {
+        for (number, _) in before.iter() {
+            if self.listed.iter().all(|(listed, _)| listed != number) {
                 self.step(Step::Remove { name: Name::Values(number) });
             }
         }
@@ -298,8 +299,8 @@ impl Driver {
             return;
         }
         let known = self.values.len();
-        snapshot.store.adopt_files(self.listed.clone());
-        snapshot.store.flush_values(&mut self.values, u64::MAX).expect("memory has space");
+        snapshot.store.values_mut().adopt_files(self.listed.clone());
+        flush_values(&mut snapshot.store, &mut self.values, u64::MAX).expect("memory has space");
         for (number, bytes) in self.values.clone().into_iter().skip(known) {
             let file = self.create(Name::Values(number), 0);
             self.step(Step::Write { file, offset: 0, bytes: bytes.to_vec() });

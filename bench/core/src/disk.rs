@@ -3,9 +3,9 @@
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::config::Config;
 use raft_kv_core::id::{ClusterId, Revision};
-use raft_kv_core::replica::{Input, UndoInput, ValueInput};
+use raft_kv_core::replica::{Input, UndoInput, ValueInput, flush_values};
 use raft_kv_core::store::undo::{UndoDirectory, UndoTask};
-use raft_kv_core::store::values::{SharedFile, ValueDirectory};
+use raft_kv_core::values::{SharedFile, ValueDirectory};
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Snapshot, Wal};
 use std::collections::BTreeMap;
@@ -120,8 +120,8 @@ impl Disk {
     }
 
     fn write_checkpoint(&mut self, mut snapshot: Snapshot) -> ValueInput {
-        snapshot.store.flush_values(self, u64::MAX).expect("the disk has space");
-        let files = snapshot.store.value_files().clone();
+        flush_values(&mut snapshot.store, self, u64::MAX).expect("the disk has space");
+        let files = snapshot.store.values().files().clone();
         let meta = snapshot.meta.clone();
         let last = meta.last.index;
 

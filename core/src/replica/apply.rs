@@ -99,7 +99,7 @@ impl Replica {
                 if self.state.applying.take_if(|applying| *applying == id).is_some() {
                     match result {
                         Ok(result) => {
-                            store.adopt_files_of(&self.state.store);
+                            store.values_mut().follow(self.state.store.values());
                             std::mem::swap(&mut self.state.store, &mut store);
                             self.on_applied(id, command, result);
                         }
@@ -117,7 +117,7 @@ impl Replica {
             }
             Done::Loaded { answers, origin, values } => {
                 self.queries.end_load();
-                self.state.store.insert_cached(origin, values);
+                self.state.store.values_mut().insert_cached(origin, values);
                 answers.into_iter().for_each(|answer| self.on_answer(answer));
             }
             Done::WatchValuesLoaded { load, misses, corruption } => {

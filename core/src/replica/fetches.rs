@@ -122,7 +122,9 @@ impl Spools {
 /// Which retired segments the members and the archiver need.
 pub(super) fn retention(state: &State) -> LogRetention {
     let State { raft, store, config, .. } = state;
-    let bytes_max = (store.bytes() as u64).saturating_mul(RETAINED_STORES).max(RETAINED_BYTES_MIN);
+    let bytes_max = (store.footprint().data_bytes() as u64)
+        .saturating_mul(RETAINED_STORES)
+        .max(RETAINED_BYTES_MIN);
     if raft.inspect().is_loading() || state.applied.index < state.restored_commit {
         // The store does not tell yet whether there is an archiver.
         return LogRetention { after: Index(0), bytes_max };
@@ -132,7 +134,7 @@ pub(super) fn retention(state: &State) -> LogRetention {
         // No snapshot can fill a gap in an archive, so an archiver may lag further.
         Some(archived) => LogRetention {
             after: raft.needed_after().min(archived),
-            bytes_max: bytes_max.max(store.log_bytes_max(&config.limits) as u64),
+            bytes_max: bytes_max.max(super::snapshots::log_bytes_max(store, &config.limits) as u64),
         },
         None => LogRetention { after: raft.needed_after(), bytes_max },
     }

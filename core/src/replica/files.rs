@@ -4,15 +4,16 @@ use crate::id::{Index, NodeId};
 use crate::replica::jobs::Job;
 use crate::replica::repairs::{Message, RepairMessage, Step};
 use crate::replica::{PeerBody, Replica, ValueInput};
-use crate::store::values::{CorruptFile, Wanted};
+use crate::store::references::NamedValue;
+use crate::values::CorruptFile;
 
 impl Replica {
     pub(super) fn on_value_input(&mut self, input: ValueInput) {
         match input {
             ValueInput::Saved { last, files } => {
                 self.values.saving.take_if(|saving| *saving <= last);
-                if files.origin() == self.state.store.value_files().origin() {
-                    self.state.store.adopt_files(files);
+                if files.origin() == self.state.store.values().files().origin() {
+                    self.state.store.values_mut().adopt_files(files);
                     self.on_new_files();
                 }
             }
@@ -26,7 +27,7 @@ impl Replica {
 
     /// Follows up on the files of a save, or of a state that has been loaded.
     pub(super) fn on_new_files(&mut self) {
-        let files = self.state.store.value_files().clone();
+        let files = self.state.store.values().files().clone();
         self.snapshots.on_new_files(&files);
         files.corruption().into_iter().for_each(|corruption| self.on_corruption(corruption));
     }
@@ -34,7 +35,7 @@ impl Replica {
     /// Counts a failed read, and starts to repair its file.
     pub(super) fn on_corruption(&mut self, corruption: CorruptFile) {
         self.repairs.failures = (self.repairs.failures.0 + 1, Some(corruption));
-        self.state.store.mark_corrupt(corruption.file);
+        self.state.store.values_mut().mark_corrupt(corruption);
     }
 
     /// Stops applying, because the next entry compares a value that cannot be read.
@@ -50,14 +51,15 @@ impl Replica {
     pub(super) fn exceeds_cache(&self) -> bool {
         // The result of a job replaces the store, and would undo the eviction.
         self.state.applying.is_none()
-            && self.state.store.exceeds_cache(self.values.cache_bytes(&self.state))
+            && self.state.store.values().exceeds_cache(self.values.cache_bytes(&self.state))
     }
 
     /// Does a bounded part of the work on the cache and the files.
     pub(super) fn maintain_values(&mut self) {
         if self.exceeds_cache() {
             let count_max = self.state.config.limits.inline_work_max.max(1);
-            self.state.store.shrink_cache(self.values.cache_bytes(&self.state), count_max);
+            let bytes_max = self.values.cache_bytes(&self.state);
+            self.state.store.values_mut().shrink_cache(bytes_max, count_max);
         }
         self.effects.jobs.extend(self.scrubber.poll(&self.state).map(Job::scrub));
         match self.repairs.poll(&self.state) {
@@ -66,7 +68,7 @@ impl Replica {
             }
             Some(Step::Send(to, message)) => self.send(to, PeerBody::Repair(message)),
             Some(Step::Complete(file)) => {
-                self.state.store.complete_repair(file);
+                self.state.store.values_mut().complete_repair(file);
                 self.snapshots.has_stale_files = true;
             }
             None => {}
@@ -81,11 +83,11 @@ impl Replica {
     }
 
     /// Handles the list of the values that a file has lost, from a clone with this `origin`.
-    pub(super) fn on_scanned(&mut self, origin: Index, file: u64, mut lost: Vec<Wanted>) {
+    pub(super) fn on_scanned(&mut self, origin: Index, file: u64, mut lost: Vec<NamedValue>) {
         let store = &mut self.state.store;
         let is_current =
-            origin == store.value_files().origin() && !self.state.raft.inspect().is_loading();
-        lost.retain(|it| is_current && !store.add_copy(file, it.handle, None));
+            origin == store.values().files().origin() && !self.state.raft.inspect().is_loading();
+        lost.retain(|it| is_current && !store.values_mut().add_copy_from_cache(file, it.handle));
         self.repairs.on_scanned(&self.state, file, is_current.then_some(lost));
     }
 
@@ -105,7 +107,9 @@ impl Replica {
             }
             Message::Copies { number, values, may_resync } => {
                 let store = &mut self.state.store;
-                let add = |file, it: &Wanted, bytes| store.add_copy(file, it.handle, Some(bytes));
+                let add = |file, it: &NamedValue, bytes| {
+                    store.values_mut().add_copy(file, it.handle, bytes)
+                };
                 self.repairs.on_copies((from, number), values, may_resync, add);
             }
         }

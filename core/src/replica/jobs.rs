@@ -5,7 +5,7 @@
 //! thread. While a command is applied that way, reads see the state before it and later entries
 //! wait.
 //!
-//! The same goes for anything that needs a [cold value](crate::store::values). Small queries share
+//! The same goes for anything that needs a [cold value](crate::values). Small queries share
 //! a job for that, and do not wait for the large ones.
 
 use crate::api::{Caller, Command, Outcome, Read, Receipt, Shape, Txn, TxnOutcome};
@@ -15,12 +15,12 @@ use crate::error::Error;
 use crate::id::{EntryId, Index, NodeId, Ticket};
 use crate::replica::repairs::{RepairMessage, Request};
 use crate::request::Reply;
+use crate::store::references::{NamedValue, lost_values};
 use crate::store::undo::{UndoDirectory, UndoHistory, UndoSource};
-use crate::store::value::ValueId;
-use crate::store::values::{CorruptFile, Scrub, ValueReader, Wanted};
 use crate::store::watch::WatchLoad;
 use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 use crate::time::ClusterTime;
+use crate::values::{CorruptFile, Scrub, ValueId, ValueReader};
 
 /// A phase of `effects` stops after this many times [`Limits::inline_work_max`].
 const WORK_FACTOR: usize = 8;
@@ -109,7 +109,7 @@ pub(super) struct Reserved {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobResult(pub(super) Box<Done>);
 
-/// An `origin` is that of the store's [values](crate::store::values::FileSet).
+/// An `origin` is that of the store's [values](crate::values::FileSet).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 pub(super) enum Done {
@@ -119,7 +119,7 @@ pub(super) enum Done {
     Hashed(u32),
     WatchValuesLoaded { load: WatchLoad, misses: u64, corruption: Option<CorruptFile> },
     Scrubbed(Option<CorruptFile>),
-    Scanned { origin: Index, file: u64, lost: Vec<Wanted> },
+    Scanned { origin: Index, file: u64, lost: Vec<NamedValue> },
     Copied { to: NodeId, message: RepairMessage, corruption: Option<CorruptFile> },
 }
 
@@ -238,7 +238,7 @@ impl JobSource {
             answers.push(self.answer(directory, (*ticket, query), &mut budget));
             values.extend(budget.take_loaded().into_iter().inspect(|it| room -= it.1.len()));
         }
-        Done::Loaded { answers, origin: self.store.value_files().origin(), values }
+        Done::Loaded { answers, origin: self.store.values().files().origin(), values }
     }
 }
 
@@ -327,8 +327,9 @@ impl Job {
             }
             Task::Scrub(step) => Done::Scrubbed(step.run().err()),
             Task::Scan { store, file } => {
-                let origin = store.value_files().origin();
-                Done::Scanned { origin, file, lost: store.lost_values(file) }
+                let origin = store.values().files().origin();
+                let lost = lost_values(&store, file);
+                Done::Scanned { origin, file, lost }
             }
             Task::Copy { store, to, request, bytes_max, may_resync } => {
                 let (message, corruption) = request.answer(&store, bytes_max, may_resync);

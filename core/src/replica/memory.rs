@@ -59,7 +59,7 @@ impl Replica {
             || self.state_checks.is_hashing()
             || self.snapshots.latest.is_some();
         if !has_clone {
-            self.garbage.freed_before_clones = self.state.store.freed_bytes();
+            self.garbage.freed_before_clones = self.state.store.footprint().freed_bytes();
         }
         let has_worked = !has_clone && self.state.store.defragment(&self.state.config.limits);
         // A hung or full disk can keep a clone for any length of time.
@@ -71,7 +71,7 @@ impl Replica {
     /// The approximate memory of the store, its clones and the log in bytes, or `None` while the
     /// driver is loading a state. Call it after [`Replica::defragment`], which learns of clones.
     pub fn memory_bytes(&self) -> Option<u64> {
-        let freed = self.state.store.freed_bytes() - self.garbage.freed_before_clones;
+        let freed = self.state.store.footprint().freed_bytes() - self.garbage.freed_before_clones;
         let in_clones =
             u64::try_from(freed).unwrap_or(0).min(self.state.store.memory_limit().unwrap_or(0));
         // A job that deletes all keys copies the indexes, and adds a tombstone for each key.
@@ -82,6 +82,6 @@ impl Replica {
         };
         let log = self.state.raft.log().size().memory() as u64;
         (!self.state.raft.inspect().is_loading())
-            .then(|| self.state.store.data_heap_bytes() + in_clones + in_job + log)
+            .then(|| self.state.store.footprint().data_heap_bytes() + in_clones + in_job + log)
     }
 }

@@ -194,7 +194,7 @@ impl Quotas {
                 return Some(QuotaMessage::Refused(capacity));
             }
             // As a voter, it would lower the limit on the disks until the store is full.
-            let used = state.store.disk_limit()?.min(state.store.used_bytes());
+            let used = state.store.disk_limit()?.min(state.store.footprint().used_bytes());
             let disk = self.reports.get(&node)?.last_disk()?;
             return is_too_small(disk.size, used).then_some(QuotaMessage::RefusedDisk(used));
         }

@@ -13,8 +13,9 @@ use crate::collections::bounded;
 use crate::id::{Index, NodeId};
 use crate::replica::state::State;
 use crate::store::Store;
-use crate::store::values::{CorruptFile, ValueName, ValueReader, Wanted};
+use crate::store::references::{NamedValue, ValueName};
 use crate::time::Instant;
+use crate::values::{CorruptFile, ValueReader};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 
@@ -75,7 +76,9 @@ impl Request {
         let (mut values, mut bytes, mut corruption) = (Vec::new(), 0, None);
         let reader = &mut ValueReader::default();
         for name in &self.names {
-            let value = store.named_value(name, reader).inspect_err(|it| corruption = Some(*it));
+            let value =
+                store.value_named(name).map(|value| store.values().read(value, reader)).transpose();
+            let value = value.inspect_err(|it| corruption = Some(*it));
             values.push(value.ok().flatten().inspect(|value| bytes += value.len()));
             if bytes >= bytes_max {
                 break;
@@ -100,9 +103,9 @@ pub(super) enum Step {
 struct Search {
     file: u64,
     /// What the last of `members` has yet to be asked for, from the end.
-    wanted: Vec<Wanted>,
+    wanted: Vec<NamedValue>,
     /// What it does not have.
-    missing: Vec<Wanted>,
+    missing: Vec<NamedValue>,
     /// The members that are left to ask.
     members: Vec<NodeId>,
     /// When the request that is under way times out.
@@ -188,7 +191,7 @@ impl Repairs {
         if self.is_scanning || state.now < self.next_scan_at {
             return None;
         }
-        let lossy = state.store.corrupt_files().filter(|(_, is_complete)| !is_complete);
+        let lossy = state.store.values().corrupt_files().filter(|(_, is_complete)| !is_complete);
         let blocking = self.blocks_apply.map(|it| it.file);
         let turn = |file: &u64| (Some(*file) != blocking, *file <= self.last_file, *file);
         let Some(file) = lossy.map(|(file, _)| file).min_by_key(turn) else {
@@ -196,7 +199,7 @@ impl Repairs {
             self.blocks_apply = None;
             return None;
         };
-        if state.store.has_many_copies() && blocking.is_none() {
+        if state.store.values().has_many_copies() && blocking.is_none() {
             return None;
         }
         (self.last_file, self.is_scanning) = (file, true);
@@ -221,7 +224,7 @@ impl Repairs {
     }
 
     /// Starts to search for the values that a job has found lost. With `None`, its store is gone.
-    pub(super) fn on_scanned(&mut self, state: &State, file: u64, wanted: Option<Vec<Wanted>>) {
+    pub(super) fn on_scanned(&mut self, state: &State, file: u64, wanted: Option<Vec<NamedValue>>) {
         self.is_scanning = false;
         let others = state.raft.configuration().members.keys().copied();
         let mut members = Vec::from_iter(others.filter(|id| *id != state.config.id));
@@ -238,7 +241,7 @@ impl Repairs {
         (from, number): (NodeId, u64),
         values: Vec<Option<Bytes>>,
         may_resync: bool,
-        mut add: impl FnMut(u64, &Wanted, Bytes) -> bool,
+        mut add: impl FnMut(u64, &NamedValue, Bytes) -> bool,
     ) {
         let is_expected = |it: &&mut Search| {
             number == self.last_number

@@ -5,8 +5,8 @@
 //! before the next pass grows with the data, up to a day.
 
 use crate::replica::state::State;
-use crate::store::values::Scrub;
 use crate::time::Instant;
+use crate::values::{Scrub, ScrubPosition};
 use std::time::Duration;
 
 /// A step reads this many blocks' worth of bytes: 2 MiB by default.
@@ -22,8 +22,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The progress of the scrubbing.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scrubber {
-    /// The number of the file and the offset of the next step.
-    cursor: (u64, u64),
+    /// Where the next step begins.
+    cursor: ScrubPosition,
     /// The steps of this pass so far.
     steps: u32,
     /// When the next step is due. `None` before the first pass has been planned.
@@ -38,14 +38,15 @@ impl Scrubber {
             return None;
         }
         let bytes = STEP_BLOCKS * state.config.limits.values.block_bytes.max(1) as u64;
-        let Some(step) = self.due_at.and_then(|_| state.store.scrub_from(self.cursor, bytes))
+        let Some(step) =
+            self.due_at.and_then(|_| state.store.values().files().scrub_from(self.cursor, bytes))
         else {
             let least = state.config.limits.scrub_pause_min;
             let pause = (STEP_PAUSE * PAUSE_FACTOR).saturating_mul(self.steps).min(PAUSE_MAX);
             *self = Self { due_at: Some(state.now + pause.max(least)), ..Self::default() };
             return None;
         };
-        (self.cursor, self.is_running) = (step.next(), true);
+        (self.cursor, self.is_running) = (step.end(), true);
         self.steps = self.steps.saturating_add(1);
         Some(step)
     }

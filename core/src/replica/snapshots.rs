@@ -2,19 +2,21 @@
 //!
 //! A snapshot is a clone of the store, which costs only what is replaced while it is held. Most
 //! snapshots merely cut the log in memory. One is *saved* when the log on disk has grown as large
-//! as the keys, or when its [values](crate::store::values) take much memory, and a restart
+//! as the keys, or when its [values](crate::values) take much memory, and a restart
 //! [rebuilds](crate::wal::Rebuild) the others from that log.
 //!
 //! A leader has its driver encode a snapshot into a [file](super::fetches), and sends that. The
 //! follower writes the chunks to a file, drops its old state, and loads the file as it would after
 //! a restart.
 
+use crate::blocks::NoSpace;
+use crate::config::Limits;
 use crate::id::Index;
 use crate::injected::{Bug, injected};
 use crate::raft::{self, ChunkRequest, Hint, LogSize};
 use crate::replica::{Dropped, Fetched, LogRead, Replica};
 use crate::store::Store;
-use crate::store::values::FileSet;
+use crate::values::{Collection, FileSet, ValueDirectory};
 use crate::wal::Snapshot;
 use crate::wal::snapshot::Decoder;
 
@@ -72,14 +74,15 @@ impl Replica {
             return self.drop_store(store);
         }
         self.state.raft.step(self.state.now, raft::Input::Loaded(meta.last));
-        self.snapshots.saved_bytes = store.index_bytes() as usize;
-        self.snapshots.added_value_bytes = store.added_value_bytes() - store.dirty_bytes();
-        store.set_value_limits(self.state.config.limits.values);
+        self.snapshots.saved_bytes = store.footprint().index_bytes() as usize;
+        self.snapshots.added_value_bytes =
+            store.values().added_bytes() - store.values().dirty_bytes();
+        store.values_mut().set_limits(self.state.config.limits.values);
         if !std::mem::take(&mut self.snapshots.is_installing) || !injected(Bug::KeepsOldState) {
             self.state.store = store;
             self.watchers.on_store_replaced(&self.state.store, &self.state.config.limits);
             self.on_new_files();
-            let unreadable = Vec::from_iter(self.state.store.value_files().unreadable());
+            let unreadable = Vec::from_iter(self.state.store.values().files().unreadable());
             unreadable.into_iter().for_each(|corruption| self.on_corruption(corruption));
         }
         self.page_ends.end_page(&self.state);
@@ -170,21 +173,26 @@ impl Replica {
         let (log, limits) = (since_latest + unsaved, &self.state.config.limits);
         // After a compaction, the files and the log may hold mostly data that is gone.
         let excess = |bytes: usize| {
-            bytes.saturating_sub(3 * self.state.store.bytes()) > limits.snapshot_log_bytes / 8
+            bytes.saturating_sub(3 * self.state.store.footprint().data_bytes())
+                > limits.snapshot_log_bytes / 8
         };
         let has_collected = std::mem::take(&mut self.garbage.has_collected);
         let has_shrunk =
             has_collected && excess(saved_bytes + log.bytes + self.snapshots.file_bytes);
         self.snapshots.has_stale_files |= has_collected && excess(self.snapshots.file_bytes);
-        let added =
-            self.state.store.added_value_bytes().saturating_sub(self.snapshots.added_value_bytes);
+        let added = self
+            .state
+            .store
+            .values()
+            .added_bytes()
+            .saturating_sub(self.snapshots.added_value_bytes);
         // The thresholds grow with the state, so that snapshots never write more than the log does.
         let scale = (saved_bytes / limits.snapshot_log_bytes.max(1)).max(1);
         std::mem::take(&mut self.snapshots.is_requested)
             || has_shrunk
             || added > limits.values.dirty_bytes_max / 2
             || self.has_grown(log, scale)
-            || log.memory() >= self.state.store.log_bytes_max(limits)
+            || log.memory() >= log_bytes_max(&self.state.store, limits)
     }
 
     fn take_snapshot(&mut self, should_save: bool) {
@@ -206,8 +214,8 @@ impl Replica {
         snapshots.unsaved = snapshots.unsaved + std::mem::take(&mut snapshots.since_latest);
         if should_save {
             (snapshots.unsaved, snapshots.has_stale_files) = (LogSize::default(), false);
-            snapshots.saved_bytes = self.state.store.index_bytes() as usize;
-            snapshots.added_value_bytes = self.state.store.added_value_bytes();
+            snapshots.saved_bytes = self.state.store.footprint().index_bytes() as usize;
+            snapshots.added_value_bytes = self.state.store.values().added_bytes();
         }
     }
 
@@ -259,4 +267,33 @@ impl Replica {
             self.drop_store(snapshot.store);
         }
     }
+}
+
+/// After how many bytes of log a node must take a checkpoint. The disk must hold that log, and even
+/// a write that changes nothing adds to it.
+pub(super) fn log_bytes_max(store: &Store, limits: &Limits) -> usize {
+    let bytes = store.memory_limit().map(|limit| limits.backlog_bytes_min.max(limit / 2));
+    bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
+}
+
+/// Writes the dirty values of `store` to new files, and rewrites a bounded number of old ones.
+/// Blocks. The disk has `free_bytes`.
+///
+/// # Errors
+///
+/// A file cannot be written. The store is unchanged, and does not use the files so far.
+pub fn flush_values(
+    store: &mut Store,
+    directory: &mut dyn ValueDirectory,
+    free_bytes: u64,
+) -> Result<(), NoSpace> {
+    let purge = store.last_purge();
+    let collection = Collection {
+        // Until the purged history is collected, its values count as live.
+        purge: if store.has_garbage(purge.revision) { Index(0) } else { purge.index },
+        room_bytes: free_bytes.saturating_sub(store.footprint().checkpoint_bytes()) / 2,
+        urgent_bytes: 2 * store.footprint().index_bytes(),
+    };
+    let live = store.live_values();
+    store.values_mut().flush(&live, collection, directory)
 }

@@ -12,7 +12,7 @@ use crate::request::{
 use crate::store::Store;
 use crate::store::capacity::write_bytes_max;
 use crate::store::undo::UndoHistory;
-use crate::store::values::CorruptFile;
+use crate::values::CorruptFile;
 use crate::wal::{LogRetention, Snapshot};
 use std::time::Duration;
 
@@ -74,12 +74,12 @@ impl Replica {
         let mut status = StoreStatus {
             revision: store.revision(),
             compact_revision: store.compact_revision(),
-            bytes: store.total_bytes(),
-            used_bytes: store.logical_bytes(),
+            bytes: store.footprint().total_bytes(),
+            used_bytes: store.footprint().logical_bytes(),
             quota_bytes: store.quota().into_iter().chain(capacity_bytes).min(),
             capacity_bytes,
             memory_limit_bytes: store.memory_limit(),
-            memory_used_bytes: store.used_of(Limit::Memory),
+            memory_used_bytes: store.footprint().used_of(Limit::Memory),
             nearest_limit,
             leases: store.lease_count() as u64,
             watches: self.watchers.len() as u64,
@@ -90,20 +90,20 @@ impl Replica {
             oldest_time,
             undo_bytes: self.undo_history().map_or(0, UndoHistory::bytes),
             values: ValueStatus {
-                cache_bytes: store.cached_bytes(),
+                cache_bytes: store.values().cached_bytes(),
                 cache_bytes_max: self.values.cache_bytes(&self.state),
-                dirty_bytes: store.dirty_bytes(),
-                file_bytes: store.value_files().file_bytes(),
+                dirty_bytes: store.values().dirty_bytes(),
+                file_bytes: store.values().files().file_bytes(),
                 misses: self.values.misses,
                 failed_reads: self.repairs.failures.0,
-                corrupt_files: store.corrupt_files().count() as u64,
+                corrupt_files: store.values().corrupt_files().count() as u64,
                 is_purging: store.last_purge().index != self.values.purged,
-                unpurged_bytes: store.value_files().unpurged_bytes(store.last_purge().index),
+                unpurged_bytes: store.values().files().unpurged_bytes(store.last_purge().index),
             },
         };
         if nearest_limit != Limit::Quota {
-            status.used_bytes =
-                status.scale_to_quota(store.used_of(nearest_limit), status.limit_bytes());
+            status.used_bytes = status
+                .scale_to_quota(store.footprint().used_of(nearest_limit), status.limit_bytes());
         }
         status
     }

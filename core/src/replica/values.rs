@@ -1,4 +1,4 @@
-//! Bounds the memory of [large values](crate::store::values): the cache, and the unsaved ones.
+//! Bounds the memory of [large values](crate::values): the cache, and the unsaved ones.
 //!
 //! A save frees the unsaved values. While one is under way and they near their limit, a leader
 //! holds back puts, and at the limit any node stops applying. A save that has failed holds up
@@ -7,7 +7,7 @@
 
 use crate::id::Index;
 use crate::replica::state::State;
-use crate::store::values::{CorruptFile, FileSet};
+use crate::values::{CorruptFile, FileSet};
 use std::time::Duration;
 
 /// What the driver reports about the values.
@@ -48,7 +48,7 @@ pub(super) struct ValueMemory {
 
 impl ValueMemory {
     pub(super) fn cache_bytes(&self, state: &State) -> u64 {
-        let room = self.cache_room.unwrap_or(u64::MAX).min(state.store.cache_room());
+        let room = self.cache_room.unwrap_or(u64::MAX).min(state.store.footprint().cache_room());
         state.config.limits.values.cache_bytes.min(room)
     }
 
@@ -73,6 +73,6 @@ impl ValueMemory {
     }
 
     fn awaits_checkpoint(&self, state: &State, dirty_bytes_max: u64) -> bool {
-        self.saving.is_some() && state.store.dirty_bytes() > dirty_bytes_max
+        self.saving.is_some() && state.store.values().dirty_bytes() > dirty_bytes_max
     }
 }

@@ -312,5 +312,7 @@ fn turnover_of(state: &State, write: &Write) -> (usize, Duration) {
     };
     let most = |a: (usize, Duration), b: (usize, Duration)| (a.0.max(b.0), a.1.max(b.1));
     let shares = state.store.turnover(txn).map(share).reduce(most);
-    shares.unwrap_or_else(|| (state.store.put_bytes(txn, Limit::Disk) as usize, Duration::ZERO))
+    shares.unwrap_or_else(|| {
+        (state.store.footprint().put_bytes(txn, Limit::Disk) as usize, Duration::ZERO)
+    })
 }

@@ -7,10 +7,9 @@ use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::digest::Digest;
 use crate::store::session::CachedResponse;
 use crate::store::txn::Plan;
-use crate::store::value::Value;
-use crate::store::values::CorruptFile;
 use crate::store::{Capacity, Store};
 use crate::time::ClusterTime;
+use crate::values::{CorruptFile, Value};
 
 /// The most leases that one tick ends. The next tick follows at once if more have expired.
 const EXPIRIES_MAX: usize = 1_000;
@@ -158,7 +157,7 @@ impl Store {
             return Ok(Err(failure));
         }
         let plan = if let Write::Txn(txn) = write { self.plan(txn)? } else { Ok(Plan::default()) };
-        let before = self.total_bytes();
+        let before = self.footprint().total_bytes();
         let result = plan.and_then(|plan| self.execute_write(index, write, plan));
         Ok(result.inspect(|_| self.fit_history(before)))
     }
@@ -222,7 +221,9 @@ impl Store {
 
     /// Puts or deletes one key and updates its lease. Returns whether the key existed.
     pub(super) fn write_key(&mut self, key: Key, value: Option<Value>, lease: LeaseId) -> bool {
-        let (stamp, time) = (self.stamps.current.clone(), self.leases.clock.last_command);
+        let value = value.map(|value| self.values.intern(value));
+        let stamp = self.stamps.current.clone();
+        let time = self.leases.clock.last_command;
         let (key, replaced) = self.mvcc.write(key, value, lease, stamp, time);
         self.leases.move_key(&key, replaced.as_ref().map_or(LeaseId::NONE, |old| old.lease), lease);
         self.claims.remove(&key);

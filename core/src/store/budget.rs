@@ -4,9 +4,8 @@ use crate::api::{Failure, Item, Key};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::Revision;
-use crate::store::value::{Value, ValueId};
-use crate::store::values::{CorruptFile, ValueReader, Values};
 use crate::store::version::Version;
+use crate::values::{CorruptFile, Value, ValueId, ValueReader, Values};
 
 /// Comparing this many bytes is one unit of work.
 pub(crate) const BYTES_PER_UNIT: usize = 512;
@@ -39,7 +38,7 @@ pub enum ReadError {
     OverBudget,
     /// The [undo file](super::undo) that ends with this revision is corrupt or gone.
     CorruptUndo(Revision),
-    /// The read needs a [cold value](super::values), and its budget does not let it block.
+    /// The read needs a [cold value](crate::values), and its budget does not let it block.
     Cold,
     /// A value cannot be read.
     CorruptValue(CorruptFile),
@@ -147,7 +146,7 @@ impl WorkBudget {
 
     /// The bytes of a value that the result does not keep.
     pub(super) fn read(&mut self, values: &Values, value: &Value) -> Result<Bytes, ReadError> {
-        let cold = |handle| self.with_reader(|reader| values.saved().read(handle, reader));
+        let cold = |handle| self.with_reader(|reader| values.files().read(handle, reader));
         values.peek(value).cloned().or_else(cold)
     }
 
@@ -164,7 +163,7 @@ impl WorkBudget {
             return Ok(version.item_with(None));
         }
         self.load_bytes_left -= handle.len();
-        let bytes = self.with_reader(|reader| values.saved().read(handle, reader))?;
+        let bytes = self.with_reader(|reader| values.files().read(handle, reader))?;
         self.loaded.push((handle.id, bytes.clone()));
         Ok(version.item_with(Some(bytes)))
     }

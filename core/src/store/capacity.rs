@@ -2,44 +2,20 @@
 //! addition to any [quota](super::quota).
 //!
 //! The *disk limit* counts the current keys with their values, the leases and the claims. The
-//! *memory limit* counts the same without the [large values](super::values).
+//! *memory limit* counts the same without the [large values](crate::values).
 //!
 //! Once a count reaches its limit, the store is *full* and rejects the writes that would add to it.
 //! That raises no [alarm](super::alarm), so none has to be disarmed.
 //!
 //! The [history](super::history) gets the part of each limit that is unused, so a delete frees
 //! space at once. The log and the sessions are bounded in proportion to the smaller one.
-//!
-//! `tests/capacity.rs` compares these counts with the real heap. They decide the results of
-//! commands, so changing one needs a new cluster version.
 
 use crate::api::{Failure, Key, Op, Put};
-use crate::bytes::allocated;
 use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Limit;
 use crate::store::Store;
-use crate::store::version::{VERSION_OVERHEAD_BYTES, Version, large_bytes};
-
-/// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
-/// headers of allocations, and an entry in the index of leases. The rest is for its tombstone,
-/// because one command can delete all keys before any of them is freed.
-const KEY_OVERHEAD_BYTES: u64 = 256;
-
-/// What a lease counts for, in bytes. Half of it is for a copy, because one command renews all
-/// leases on a clone of the store.
-pub(super) const LEASE_BYTES: u64 = 256;
-
-/// What a claim counts for apart from its key, which a snapshot repeats.
-const CLAIM_BYTES: u64 = 64;
-
-/// The most memory of a session in bytes.
-const SESSION_BYTES: u64 = 288;
-
-/// The most memory that a change in the history takes beyond what it counts for, in bytes.
-const CHANGE_EXCESS_BYTES: u64 = 96;
-
-/// Users and roles take at most this many times what their own limit counts.
-const AUTH_FACTOR: u64 = 4;
+use crate::store::footprint::{claim_bytes, key_bytes};
+use crate::store::version::Version;
 
 /// How far a write may take the store beyond its capacity or its quota, in bytes. Any put within
 /// the default limit can cross it, so the store is full, and says so, before it rejects one.
@@ -50,9 +26,6 @@ const CAPACITY_BYTES_PER_SESSION: u64 = 4 << 10;
 
 /// The number of sessions that every capacity allows.
 const SESSIONS_MIN: u64 = 8_192;
-
-/// The cache may always take this fraction of the limit on memory.
-const CACHE_DIVISOR: u64 = 16;
 
 /// One write may take this fraction of the capacity.
 const WRITE_DIVISOR: u64 = 8;
@@ -78,23 +51,6 @@ impl Bound {
     }
 }
 
-/// What `limit` counts of `bytes`, of which `large_bytes` are large values.
-pub(super) fn counted(limit: Limit, bytes: u64, large_bytes: u64) -> u64 {
-    if limit == Limit::Memory { bytes - large_bytes } else { bytes }
-}
-
-/// What a current key counts for against a limit of the capacity, given its length and that of its
-/// value.
-pub(super) fn key_bytes(limit: Limit, key: usize, value: usize) -> u64 {
-    let bytes = (VERSION_OVERHEAD_BYTES + allocated(key) + allocated(value)) as u64;
-    counted(limit, KEY_OVERHEAD_BYTES + bytes, large_bytes(value) as u64)
-}
-
-/// What `count` claims count for, whose keys have this total length.
-fn claim_bytes(count: usize, key_bytes: usize) -> u64 {
-    count as u64 * CLAIM_BYTES + key_bytes as u64
-}
-
 impl Store {
     /// The replicated limit on memory in bytes, or `None` if no leader has set one. A leader never
     /// sets it above the [one on the disks](Store::disk_limit).
@@ -114,56 +70,10 @@ impl Store {
         memory.into_iter().chain(disk)
     }
 
-    /// The bytes that count against `limit`.
-    pub fn used_of(&self, limit: Limit) -> u64 {
-        match limit {
-            Limit::Quota => self.logical_bytes(),
-            _ => counted(limit, self.used_bytes(), self.mvcc.live_large_bytes()),
-        }
-    }
-
-    /// The memory that the keys and the history leave for the cache, in bytes.
-    pub(crate) fn cache_room(&self) -> u64 {
-        let Some(memory_limit) = self.memory_limit() else { return u64::MAX };
-        self.unused_bytes().saturating_add(memory_limit / CACHE_DIVISOR)
-    }
-
-    /// The approximate memory that the keys, leases and claims would take with all their values.
-    pub fn used_bytes(&self) -> u64 {
-        self.mvcc.live_bytes() as u64
-            + self.len() as u64 * KEY_OVERHEAD_BYTES
-            + self.lease_count() as u64 * LEASE_BYTES
-            + self.leases.owner_bytes()
-            + claim_bytes(self.claims.by_key().len(), self.claims.key_bytes())
-    }
-
-    /// An upper bound on the heap of the whole store, without its clones and the allocator's holes.
-    /// It takes time in proportion to the number of users, roles and permissions.
-    pub fn heap_bytes(&self) -> u64 {
-        self.data_heap_bytes() + self.auth.size() as u64 * AUTH_FACTOR
-    }
-
-    /// The same without the users and roles, in time that grows only with the value files.
-    pub(crate) fn data_heap_bytes(&self) -> u64 {
-        // A value may keep its log entry alive, if that is only a sixteenth longer.
-        let large_bytes = self.bytes() as u64 - self.index_bytes();
-        self.total_bytes() - large_bytes
-            + self.mvcc.values.memory_bytes()
-            + (self.index_bytes() + self.cached_bytes()) / 16
-            + self.mvcc.history().len() as u64 * CHANGE_EXCESS_BYTES
-            + self.sessions.len() as u64 * SESSION_BYTES
-            + self.stamps.known_bytes as u64
-    }
-
     /// How far the newest revision exceeds the history's own part of `capacity`. Only a later
     /// revision can evict its tombstones, so a write that makes none must leave room for them.
     fn unevictable_bytes(&self, capacity: u64) -> u64 {
         self.mvcc.newest_bytes().saturating_sub(capacity / HISTORY_DIVISOR)
-    }
-
-    /// The approximate memory of the history in bytes, including garbage. It differs between nodes.
-    pub fn history_bytes(&self) -> u64 {
-        self.mvcc.history_bytes() as u64
     }
 
     /// Whether the store has reached any of its limits.
@@ -173,7 +83,10 @@ impl Store {
 
     /// The most bytes that one write may add, or `None` if `bound` rejects every put.
     fn room(&self, bound: Bound) -> Option<u64> {
-        bound.bytes.saturating_add(OVERSHOOT_BYTES_MAX).checked_sub(self.used_of(bound.limit))
+        bound
+            .bytes
+            .saturating_add(OVERSHOOT_BYTES_MAX)
+            .checked_sub(self.footprint().used_of(bound.limit))
     }
 
     /// Whether the store is so far beyond the limit for its disks that it rejects every put.
@@ -183,13 +96,18 @@ impl Store {
 
     /// Fails if the store has reached `bound`.
     fn check_space(&self, bound: Bound) -> Result<(), Failure> {
-        if self.used_of(bound.limit) >= bound.bytes { Err(bound.exceeded()) } else { Ok(()) }
+        if self.footprint().used_of(bound.limit) >= bound.bytes {
+            Err(bound.exceeded())
+        } else {
+            Ok(())
+        }
     }
 
     /// Fails if the store is full, or would be with the history that a grant cannot evict.
     pub(super) fn check_space_for_lease(&self) -> Result<(), Failure> {
-        let is_reached =
-            |it: &Bound| self.used_of(it.limit) + self.unevictable_bytes(it.bytes) >= it.bytes;
+        let is_reached = |it: &Bound| {
+            self.footprint().used_of(it.limit) + self.unevictable_bytes(it.bytes) >= it.bytes
+        };
         self.bounds().find(is_reached).map_or(Ok(()), |bound| Err(bound.exceeded()))
     }
 
@@ -235,13 +153,6 @@ impl Store {
             }
         }
         Ok(())
-    }
-
-    /// After how many bytes of log a node must save a snapshot. The disk must hold that log, and
-    /// even a write that changes nothing adds to it.
-    pub(crate) fn log_bytes_max(&self, limits: &Limits) -> usize {
-        let bytes = self.memory_limit().map(|capacity| limits.backlog_bytes_min.max(capacity / 2));
-        bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
     }
 
     /// The limit on sessions that a leader should replicate.

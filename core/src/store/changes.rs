@@ -7,9 +7,9 @@ use crate::id::Revision;
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::undo::{Reader, UndoSource};
-use crate::store::values::{CorruptFile, ValueReader};
 use crate::store::version::{Position, Version};
 use crate::time::UnixTime;
+use crate::values::{CorruptFile, ValueReader};
 use std::time::Duration;
 
 impl Store {
@@ -135,7 +135,7 @@ impl Store {
             let fits =
                 count == 1 || (count <= limits.list_keys_max && bytes <= limits.list_bytes_max);
             if fits && budget.keeps(size) {
-                let (values, stamp) = (&self.mvcc.values, new.stamp.clone());
+                let (values, stamp) = (&self.values, new.stamp.clone());
                 let previous = previous.map(|old| budget.item(values, old)).transpose()?;
                 changes.push(StampedChange { item: budget.item(values, new)?, previous, stamp });
             }

@@ -11,7 +11,7 @@ use crate::api::Txn;
 use crate::config::{Limits, Retention};
 use crate::error::Limit;
 use crate::id::{Index, Revision};
-use crate::store::capacity::{Bound, HISTORY_DIVISOR, counted};
+use crate::store::capacity::{Bound, HISTORY_DIVISOR};
 use crate::store::{Evictions, Purge, Store};
 use crate::time::{ClusterTime, micros};
 use std::time::Duration;
@@ -39,56 +39,26 @@ impl Store {
         self.history_notes.evictions
     }
 
-    /// The approximate size of the keys, the leases and the history, including garbage.
-    pub fn total_bytes(&self) -> u64 {
-        self.used_bytes() + self.history_bytes()
-    }
-
-    /// Like [`Store::total_bytes`], but without garbage: what they take after a restart.
-    pub fn retained_bytes(&self) -> u64 {
-        self.used_bytes() + self.mvcc.history_bytes_from(self.compact_revision())
-    }
-
-    /// The part of the limit on memory that neither keys nor history take.
-    pub fn unused_bytes(&self) -> u64 {
-        let unused =
-            |it: Bound| it.bytes.saturating_sub(self.used_of(it.limit) + self.history_of(it.limit));
-        self.bounds().next().map_or(0, unused)
-    }
-
-    /// A running total of the bytes that were freed. Only the difference between two readings has a
-    /// meaning.
-    pub(crate) fn freed_bytes(&self) -> i64 {
-        self.history_notes.added_bytes.cast_signed() - self.total_bytes().cast_signed()
-    }
-
-    /// What the history counts for against `limit`, including garbage.
-    fn history_of(&self, limit: Limit) -> u64 {
-        counted(limit, self.history_bytes(), self.mvcc.history_large_bytes())
-    }
-
-    /// What it would count for after a compaction to `revision`.
-    fn history_from(&self, limit: Limit, revision: Revision) -> u64 {
-        let mvcc = &self.mvcc;
-        counted(limit, mvcc.history_bytes_from(revision), mvcc.history_large_bytes_from(revision))
-    }
-
     /// How many bytes of history `bound` leaves room for.
     fn history_room(&self, bound: Bound) -> u64 {
-        bound.bytes.saturating_sub(self.used_of(bound.limit)).max(bound.bytes / HISTORY_DIVISOR)
+        bound
+            .bytes
+            .saturating_sub(self.footprint().used_of(bound.limit))
+            .max(bound.bytes / HISTORY_DIVISOR)
     }
 
     /// For each limit of the capacity: how many bytes of history `txn` can displace, and how many
     /// there is room for.
     pub(crate) fn turnover(&self, txn: &Txn) -> impl Iterator<Item = (u64, u64)> {
-        let of = |bound: Bound| (self.put_bytes(txn, bound.limit), self.history_room(bound));
+        let of =
+            |bound: Bound| (self.footprint().put_bytes(txn, bound.limit), self.history_room(bound));
         self.bounds().map(of)
     }
 
     /// Evicts the history that no longer fits after a command. `bytes_before` is the result of
     /// [`Store::total_bytes`] before that command.
     pub(super) fn fit_history(&mut self, bytes_before: u64) {
-        let growth = self.total_bytes().saturating_sub(bytes_before);
+        let growth = self.footprint().total_bytes().saturating_sub(bytes_before);
         self.history_notes.added_bytes += growth;
         if growth >= self.largest_growth() {
             self.history_notes.largest_growth = (growth, self.revision());
@@ -98,7 +68,9 @@ impl Store {
 
     fn evict_for(&mut self, bound @ Bound { limit, .. }: Bound) {
         let (room, compacted) = (self.history_room(bound), self.compact_revision());
-        if self.history_of(limit) <= room || self.history_from(limit, compacted) <= room {
+        if self.footprint().history_of(limit) <= room
+            || self.footprint().history_from(limit, compacted) <= room
+        {
             return;
         }
         let target = self.oldest_within_bytes(limit, compacted, room - room / EVICTION_DIVISOR);
@@ -122,7 +94,9 @@ impl Store {
             let bytes = self.history_room(bound).saturating_add(backlog + self.largest_growth());
             Bound { bytes, ..bound }
         };
-        self.bounds().map(with_backlog).filter(|it| self.history_of(it.limit) > it.bytes)
+        self.bounds()
+            .map(with_backlog)
+            .filter(|it| self.footprint().history_of(it.limit) > it.bytes)
     }
 
     /// Whether a quarter of the backlog is in use. The rest is for the writes in flight.
@@ -161,7 +135,9 @@ impl Store {
     }
 
     fn oldest_within_bytes(&self, limit: Limit, from: Revision, bytes: u64) -> Revision {
-        self.first_revision(from, |revision| self.history_from(limit, revision) <= bytes)
+        self.first_revision(from, |revision| {
+            self.footprint().history_from(limit, revision) <= bytes
+        })
     }
 
     /// Bisects for the first revision from `from` on that `holds` for, or else the current one.

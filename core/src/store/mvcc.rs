@@ -4,7 +4,7 @@
 //! previous one. A read of the past starts at the index and follows these links. A watch is a
 //! cursor into the history. [`search`] has the shortcuts for both.
 //!
-//! A version has only a handle to a large value, which is in the [table](super::values).
+//! A version has only a handle to a [large value](crate::values).
 //!
 //! Compaction has two steps. [`Mvcc::compact`] is replicated and only moves the lowest readable
 //! revision. [`Mvcc::collect_garbage`] is local and frees the memory a little at a time.
@@ -17,10 +17,9 @@ use crate::api::{Failure, Key, Stamp};
 use crate::collections::cow_map::CowMap;
 use crate::id::{LeaseId, Revision};
 use crate::store::mvcc::holes::Defragmenter;
-use crate::store::value::Value;
-use crate::store::values::Values;
 use crate::store::version::{Change, Position, Subtree, Version};
 use crate::time::ClusterTime;
+use crate::values::{Handle, Value};
 use std::sync::Arc;
 
 /// The keys with their retained history.
@@ -55,7 +54,6 @@ pub(crate) struct Mvcc {
     live_large_bytes: usize,
     history_large_bytes: usize,
     large_total: u64,
-    pub(crate) values: Values,
     defragmenter: Defragmenter,
 }
 
@@ -87,7 +85,6 @@ impl Mvcc {
             live_large_bytes: 0,
             history_large_bytes: 0,
             large_total: 0,
-            values: Values::default(),
             defragmenter: Defragmenter::default(),
         }
     }
@@ -211,7 +208,7 @@ impl Mvcc {
     ) -> (Key, Option<Arc<Version>>) {
         let position = self.next;
         self.next = position.next();
-        let (mut new, value) = (None, value.map(|value| self.values.intern(value)));
+        let mut new = None;
         let previous = self.index.insert_with(key, |key, previous| {
             let (create_revision, version) = match previous.filter(|old| old.is_live()) {
                 _ if value.is_none() => (Revision(0), 0),
@@ -297,11 +294,16 @@ impl Mvcc {
     }
 
     /// Frees compacted changes for about `work_max` units, but keeps the revisions from `pinned` on
-    /// readable.
+    /// readable. Passes each value that loses its last reference to `release`.
     ///
     /// The changes of the lowest readable revision stay in the history, because a watch may start
     /// there and must see its deletes (etcd #18089). Only the versions they replaced are freed.
-    pub(crate) fn collect_garbage(&mut self, pinned: Revision, work_max: usize) {
+    pub(crate) fn collect_garbage(
+        &mut self,
+        pinned: Revision,
+        work_max: usize,
+        mut release: impl FnMut(Handle),
+    ) {
         let target = self.compacted.min(pinned);
         if target > self.floor {
             (self.floor, self.collected) = (target, Position::default());
@@ -327,7 +329,7 @@ impl Mvcc {
             if let Some(handle) = freed.and_then(Version::handle)
                 && change.new.handle() != Some(handle)
             {
-                self.values.release(handle.id);
+                release(handle);
             }
             if change.is_landmark() {
                 self.landmarks.remove(&(change.new.key.clone(), position));
@@ -352,24 +354,14 @@ impl Mvcc {
         self.next = Position::after(revision);
     }
 
-    /// Moves the large value of a version from a snapshot into the table. Returns `false` if it has
-    /// a handle that refers to no file.
-    fn restore_value(&mut self, version: &mut Arc<Version>) -> bool {
-        let is_valid = version.handle().is_none_or(|handle| self.values.is_saved(handle));
-        let value = &mut Arc::make_mut(version).value;
-        *value = value.take().map(|value| self.values.intern(value));
-        is_valid
-    }
-
     /// Adds a version from a snapshot that precedes the retained history. Returns `false` if it is
     /// invalid; the store must then be discarded.
-    pub(crate) fn restore_base(&mut self, mut version: Arc<Version>) -> bool {
+    pub(crate) fn restore_base(&mut self, version: Arc<Version>) -> bool {
         self.live_large_bytes += version.large_bytes();
         self.live_keys += 1;
         self.live_bytes += version.size();
         self.live_data_bytes += version.data_bytes();
-        self.restore_value(&mut version)
-            && version.is_live()
+        version.is_live()
             && version.position.revision < self.compacted
             && self.index.insert(version.key.clone(), version).is_none()
     }
@@ -381,7 +373,6 @@ impl Mvcc {
         mut new: Arc<Version>,
         time: ClusterTime,
     ) -> Result<(Key, Option<Arc<Version>>), ()> {
-        let has_value = self.restore_value(&mut new);
         let previous = self.index.insert_with(new.key.clone(), |stored, _| {
             // All versions share one copy of the key, as they did before the snapshot.
             Arc::make_mut(&mut new).key = stored.clone();
@@ -390,8 +381,7 @@ impl Mvcc {
         // etcd can change a key twice in a revision, so an imported history can too.
         let replaces_base =
             previous.as_ref().is_some_and(|old| old.position.revision < self.compacted);
-        let is_valid = has_value
-            && (Position::start_of(self.compacted)..self.next).contains(&new.position)
+        let is_valid = (Position::start_of(self.compacted)..self.next).contains(&new.position)
             && (new.position.revision > self.compacted || !replaces_base)
             && (new.is_live() || new.lease == LeaseId::NONE);
         if is_valid { Ok((new.key.clone(), self.record(new, previous, time))) } else { Err(()) }

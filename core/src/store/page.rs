@@ -2,8 +2,8 @@
 
 use crate::api::Item;
 use crate::store::budget::{ReadError, WorkBudget};
-use crate::store::values::Values;
 use crate::store::version::Version;
+use crate::values::Values;
 
 /// Collects items up to a limit on their number, and one on their bytes that spares the first item.
 pub(super) struct Page {

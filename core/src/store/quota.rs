@@ -11,9 +11,7 @@ use crate::api::{Failure, Op};
 use crate::error::Limit;
 use crate::store::Store;
 use crate::store::capacity::{Bound, OVERSHOOT_BYTES_MAX};
-
-/// What a key counts for in addition to its name and its value, and what a lease counts for.
-pub(super) const ITEM_BYTES: u64 = 32;
+use crate::store::footprint::ITEM_BYTES;
 
 impl Store {
     /// The replicated quota in bytes, or `None` if no voter has one.
@@ -21,17 +19,12 @@ impl Store {
         self.quota
     }
 
-    /// The bytes that count against the quota.
-    pub fn logical_bytes(&self) -> u64 {
-        self.mvcc.live_data_bytes() as u64 + (self.len() + self.lease_count()) as u64 * ITEM_BYTES
-    }
-
     /// The limit of which the store uses the largest share. Among equal ones, the quota goes first
     /// and the memory last.
     pub fn nearest_limit(&self) -> Limit {
         let quota = self.quota.map(|bytes| Bound { limit: Limit::Quota, bytes });
         let share = |it: &Bound, other: &Bound| {
-            u128::from(self.used_of(it.limit)) * u128::from(other.bytes)
+            u128::from(self.footprint().used_of(it.limit)) * u128::from(other.bytes)
         };
         let nearest = self.bounds().chain(quota).max_by(|a, b| share(a, b).cmp(&share(b, a)));
         nearest.map_or(Limit::Disk, |bound| bound.limit)
@@ -40,7 +33,9 @@ impl Store {
     /// Fails if the store has reached its quota.
     pub(super) fn check_quota(&self) -> Result<(), Failure> {
         match self.quota {
-            Some(quota) if self.logical_bytes() >= quota => Err(Failure::QuotaExceeded { quota }),
+            Some(quota) if self.footprint().logical_bytes() >= quota => {
+                Err(Failure::QuotaExceeded { quota })
+            }
             _ => Ok(()),
         }
     }
@@ -50,7 +45,9 @@ impl Store {
     pub(super) fn check_quota_for(&self, operations: &[Op]) -> Result<(), Failure> {
         let Some(quota) = self.quota else { return Ok(()) };
         let room = match self.check_quota() {
-            Ok(()) => (quota - self.logical_bytes()).saturating_add(OVERSHOOT_BYTES_MAX),
+            Ok(()) => {
+                (quota - self.footprint().logical_bytes()).saturating_add(OVERSHOOT_BYTES_MAX)
+            }
             Err(_) => 0,
         };
         let puts = operations.iter().filter_map(|op| {

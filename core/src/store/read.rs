@@ -12,8 +12,8 @@ use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::page::Page;
 use crate::store::undo::UndoSource;
-use crate::store::values::{CorruptFile, ValueReader};
 use crate::store::version::{Position, Version};
+use crate::values::{CorruptFile, ValueReader};
 
 impl Store {
     pub(crate) fn read_range(
@@ -22,7 +22,7 @@ impl Store {
         budget: &mut WorkBudget,
     ) -> Result<RangeResult, ReadError> {
         range.revision.map_or(Ok(()), |revision| self.mvcc.check_readable(revision))?;
-        self.mvcc.range(range, self.mvcc.head(), budget)
+        self.mvcc.range(range, self.mvcc.head(), &self.values, budget)
     }
 
     pub(crate) fn lease_list(
@@ -69,7 +69,7 @@ impl Store {
         version: &Version,
         reader: &mut ValueReader,
     ) -> Result<Item, CorruptFile> {
-        let value = version.value.as_ref().map(|value| self.mvcc.values.read(value, reader));
+        let value = version.value.as_ref().map(|value| self.values.read(value, reader));
         Ok(version.item_with(value.transpose()?))
     }
 
@@ -87,7 +87,7 @@ impl Store {
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
         let mut stamps = Vec::new();
         let mut add = |version: &Version, budget: &mut WorkBudget| {
-            let fits = page.push(&self.mvcc.values, version, false, budget);
+            let fits = page.push(&self.values, version, false, budget);
             stamps.resize(page.items.len(), version.stamp.clone());
             fits
         };
@@ -152,7 +152,7 @@ impl Store {
         let compact_revision = self.compact_revision();
         let (mut hash, mut buffer) = (0, Vec::new());
         let mut add = |version: &Version, budget: &mut WorkBudget| {
-            let value = version.value.as_ref().map(|it| budget.read(&self.mvcc.values, it));
+            let value = version.value.as_ref().map(|it| budget.read(&self.values, it));
             let Version { key, position, create_revision, version, lease, .. } = version;
             let fields = (key, value.transpose()?, position, create_revision, version, lease);
             buffer.clear();
@@ -161,7 +161,7 @@ impl Store {
             Ok::<(), ReadError>(())
         };
         // Values can be large, so the work is proportional to their size.
-        budget.spend(self.bytes() >> 8)?;
+        budget.spend(self.footprint().data_bytes() >> 8)?;
         let first = Position::after(compact_revision);
         for (_, newest) in self.mvcc.index().iter() {
             if let Some(version) =

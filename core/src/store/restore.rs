@@ -2,12 +2,13 @@
 //! Also lists the content of a store for another database.
 
 use crate::api::{Backups, Item, Key, Stamp, TTL_MAX, TTL_MIN};
+use crate::bytes::Bytes;
 use crate::id::{Incarnation, LeaseId, Revision};
 use crate::store::auth::Auth;
-use crate::store::values::{CorruptFile, ValueReader};
 use crate::store::version::{Position, Version};
 use crate::store::{Purge, Store};
 use crate::time::ClusterTime;
+use crate::values::{CorruptFile, ValueReader};
 use std::sync::Arc;
 
 /// The highest revision. etcd's API carries revisions as signed numbers.
@@ -42,6 +43,24 @@ impl Store {
         (self.backups, self.last_purge) = (Backups::default(), Purge::default());
         self.ancestor = self.ancestor.or((parent != Incarnation::UNKNOWN).then_some(parent));
         Some(self)
+    }
+
+    /// Gives up what cannot be read, for the rescue of a corrupt directory. Blocks. If any value is
+    /// lost, this deletes the keys whose current value is, and compacts the whole history. Returns
+    /// those keys, or `None` if nothing is lost.
+    pub fn delete_unreadable_keys(&mut self) -> Option<Vec<Bytes>> {
+        self.values.verify(&self.live_values()).err()?;
+        let mut reader = ValueReader::default();
+        let mut is_lost = |version: &Version| self.item_of(version, &mut reader).is_err();
+        let lost = self.mvcc.index().iter().filter(|(_, newest)| is_lost(newest));
+        let keys: Vec<Key> = lost.map(|(key, _)| key.clone()).collect();
+        for key in &keys {
+            self.write_key(key.clone(), None, LeaseId::NONE);
+        }
+        self.mvcc.commit();
+        // The changes of the compacted revision would stay, and may have a lost value too.
+        self.mvcc.skip_to(self.revision().next());
+        Some(keys.iter().map(Key::to_bytes).collect())
     }
 
     /// Replaces the key that signs tokens with a placeholder, for a backup.
@@ -127,7 +146,7 @@ impl Import {
         self.store.restore_change(new, ClusterTime::default())
     }
 
-    /// The store so far, for [`Store::spill_values`].
+    /// The store so far, for [`Values::spill`](crate::values::Values::spill).
     pub fn store_mut(&mut self) -> &mut Store {
         &mut self.store
     }

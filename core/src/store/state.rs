@@ -11,10 +11,10 @@ use crate::store::auth::Auth;
 use crate::store::lease::{Lease, LeaseClock, Leases};
 use crate::store::mvcc::Mvcc;
 use crate::store::session::{CachedResponse, Sessions};
-use crate::store::values::{CorruptFile, Manifest, ValueDirectory, ValueReader, Values};
 use crate::store::version::{Position, Version};
 use crate::store::{Capacity, Purge, Store};
 use crate::time::{ClusterTime, UnixTime};
+use crate::values::{CorruptFile, ValueReader, Values};
 use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Serialize, Serializer};
 use std::hash::{Hash, Hasher};
@@ -94,6 +94,15 @@ impl Part {
             Self::Claim(key, _) => key.as_bytes().len(),
             _ => self.versions().map(Version::data_bytes).sum(),
         }
+    }
+
+    /// Replaces the handles in the part with the bytes from `values`. Blocks if those are cold.
+    pub(crate) fn inline_values(
+        &mut self,
+        values: &Values,
+        reader: &mut ValueReader,
+    ) -> Result<(), CorruptFile> {
+        self.versions_mut().try_for_each(|version| version.inline_value(values, reader))
     }
 
     fn versions(&self) -> impl Iterator<Item = &Version> {
@@ -276,7 +285,7 @@ impl Store {
         let append = |it: &Version, block: &mut Vec<u8>| {
             let value = it.value.as_ref().map(|value| {
                 let is_due = u64::from(value.checksum()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS;
-                let values = &self.mvcc.values;
+                let values = &self.values;
                 (
                     value.len(),
                     if is_due { values.current_checksum(value) } else { value.checksum() },
@@ -313,30 +322,28 @@ impl Store {
     /// A high estimate of how long [`Store::state_hash`] takes.
     pub(crate) fn hash_time(&self) -> Duration {
         let versions = (self.mvcc.index().len() + self.mvcc.history().len()) as u64;
-        let bytes = self.index_bytes() + self.cached_bytes();
+        let bytes = self.footprint().index_bytes() + self.values().cached_bytes();
         Duration::from_micros(versions + bytes / SCRUB_ROUNDS / HASHED_BYTES_PER_US)
     }
 
     /// Replays a change. Returns `false` if it is invalid; the store must then be discarded.
-    pub(super) fn restore_change(&mut self, new: Arc<Version>, time: ClusterTime) -> bool {
+    pub(super) fn restore_change(&mut self, mut new: Arc<Version>, time: ClusterTime) -> bool {
+        if !self.restore_value(&mut new) {
+            return false;
+        }
         let lease = new.lease;
         let Ok((key, replaced)) = self.mvcc.restore_change(new, time) else { return false };
         self.leases.move_key(&key, replaced.map_or(LeaseId::NONE, |old| old.lease), lease);
         true
     }
 
-    /// Replaces the handles in `part` with their values. Blocks if those are cold.
-    pub(crate) fn inline_values(
-        &self,
-        part: &mut Part,
-        reader: &mut ValueReader,
-    ) -> Result<(), CorruptFile> {
-        part.versions_mut().try_for_each(|version| self.mvcc.values.inline(version, reader))
-    }
-
-    /// The files to which the handles in the parts refer.
-    pub(crate) fn manifest(&self) -> Manifest {
-        self.mvcc.values.manifest()
+    /// Interns the value of a version from a snapshot. Returns `false` if it has a handle that
+    /// refers to no file.
+    fn restore_value(&mut self, version: &mut Arc<Version>) -> bool {
+        let is_valid = version.handle().is_none_or(|handle| self.values.files().covers(handle));
+        let value = &mut Arc::make_mut(version).value;
+        *value = value.take().map(|value| self.values.intern(value));
+        is_valid
     }
 
     fn parts(&self) -> impl Iterator<Item = Part> {
@@ -367,17 +374,16 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    /// Starts a store with the empty table `values`. Returns `None` if the header is invalid.
+    /// Starts a store with the empty `values`. Returns `None` if the header is invalid.
     pub(crate) fn new(header: Header, values: Values) -> Option<Self> {
         let Header { revision, compact_revision, lease_clock, evicted_up_to, settings } = header;
         let is_valid = (1..=i64::MAX as u64).contains(&revision.0) && compact_revision <= revision;
         let mut leases = Leases::default();
         leases.clock = lease_clock;
-        let (mut mvcc, sessions) =
-            (Mvcc::restore(revision, compact_revision), Sessions::new(evicted_up_to));
-        mvcc.values = values;
+        let mvcc = Mvcc::restore(revision, compact_revision);
+        let sessions = Sessions::new(evicted_up_to);
         is_valid.then_some(Self {
-            store: Store { mvcc, leases, sessions, settings, ..Store::default() },
+            store: Store { mvcc, values, leases, sessions, settings, ..Store::default() },
             last: Cursor::Start,
         })
     }
@@ -465,9 +471,9 @@ impl Builder {
         has_stamp && stamps.is_empty() && self.push(part)
     }
 
-    fn push_base(&mut self, version: Arc<Version>) -> bool {
+    fn push_base(&mut self, mut version: Arc<Version>) -> bool {
         self.store.leases.move_key(&version.key, LeaseId::NONE, version.lease);
-        self.store.mvcc.restore_base(version)
+        self.store.restore_value(&mut version) && self.store.mvcc.restore_base(version)
     }
 
     pub(crate) fn settings(&self) -> Settings {
@@ -477,16 +483,6 @@ impl Builder {
     /// The store so far.
     pub(crate) fn store_mut(&mut self) -> &mut Store {
         &mut self.store
-    }
-
-    /// Admits handles to the files of `manifest`. Returns `false` if that is invalid.
-    pub(crate) fn expect_files(&mut self, manifest: &Manifest) -> bool {
-        self.store.mvcc.values.restore(manifest)
-    }
-
-    /// Opens those files.
-    pub(crate) fn open_files(&mut self, manifest: Manifest, directory: &dyn ValueDirectory) {
-        self.store.mvcc.values.open_files(manifest, directory);
     }
 
     pub(crate) fn finish(self) -> Store {

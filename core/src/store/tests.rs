@@ -250,7 +250,7 @@ fn quota_counts_logical_bytes_and_evicts_no_history() {
     it.write(Write::SetQuota { bytes: Some(100) }).unwrap();
     it.write(Write::Grant { id: None, ttl: 3 }).unwrap();
     it.txn(put("a", "12")).unwrap();
-    assert_eq!((it.store.logical_bytes(), it.store.is_full()), (32 + 35, false));
+    assert_eq!((it.store.footprint().logical_bytes(), it.store.is_full()), (32 + 35, false));
     it.txn(put("b", "")).unwrap();
     let full = Some(Error::QuotaExceeded { quota: 100, limit: Limit::Quota });
     assert_eq!(it.txn(put("c", "")).err(), full);
@@ -321,7 +321,7 @@ fn a_value_counts_for_the_block_that_holds_it() {
     for (length, counted) in [(900, 900), (4_080, 4_080), (4_081, 5_104), (1 << 20, 1 << 20)] {
         let mut it = Fixture::default();
         it.txn(put("a", &"x".repeat(length))).unwrap();
-        assert_eq!(it.store.used_bytes(), 417 + counted);
+        assert_eq!(it.store.footprint().used_bytes(), 417 + counted);
     }
 }
 
@@ -334,7 +334,7 @@ fn reload(store: &Store) -> (Store, usize) {
     let (mut builder, mut length) =
         (state::Builder::new(store.header(), Default::default()).unwrap(), 0);
     for mut part in store.parts_after(&state::Cursor::Start).filter_map(|(_, part)| part) {
-        store.inline_values(&mut part, &mut Default::default()).unwrap();
+        part.inline_values(store.values(), &mut Default::default()).unwrap();
         let bytes = postcard::to_allocvec(&part).unwrap();
         length += bytes.len();
         assert!(builder.push(postcard::from_bytes(&bytes).unwrap()));
@@ -351,8 +351,8 @@ fn every_state_fits_its_capacity_in_a_snapshot_and_evicts_alike_after_a_restart(
     let txns = [ops([touch("a"), touch("b")]), ops([put(&long, "")]), ops([delete(key(&long))])];
     for txn in txns.iter().cycle().take(60) {
         let (store, length) = reload(&it.store);
-        assert!(length <= 100_000 && store.total_bytes() <= 100_000, "{length}");
-        assert_eq!(store.total_bytes(), it.store.retained_bytes());
+        assert!(length <= 100_000 && store.footprint().total_bytes() <= 100_000, "{length}");
+        assert_eq!(store.footprint().total_bytes(), it.store.footprint().retained_bytes());
         restarted.store = store;
         assert_eq!(it.txn(txn.clone()).unwrap(), restarted.txn(txn.clone()).unwrap());
         assert!(it.store == restarted.store);

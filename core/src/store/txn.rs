@@ -10,14 +10,12 @@ use crate::api::{
 };
 use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, SMALL_BYTES_MAX};
-use crate::error::{Error, Limit};
+use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
-use crate::store::capacity::counted;
-use crate::store::value::Value;
-use crate::store::values::CorruptFile;
-use crate::store::version::{Change, Position, VERSION_OVERHEAD_BYTES, Version, large_bytes};
+use crate::store::version::{Change, Position, Version};
+use crate::values::{CorruptFile, Value};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -59,7 +57,7 @@ impl Compare {
                 claim.copied().unwrap_or_default().cmp(operand)
             }
             Target::Value(operand) => match version.map(|it| self.compared_value(it)) {
-                Some(Some(value)) => budget.read(&store.mvcc.values, value)?.cmp(operand),
+                Some(Some(value)) => budget.read(&store.values, value)?.cmp(operand),
                 Some(None) => return Ok(self.relation == Relation::NotEqual),
                 None => return Ok(false),
             },
@@ -268,7 +266,7 @@ impl Store {
                 mvcc.scan_while(keys, mvcc.head(), false, unlimited, |version, _| {
                     let value = compare.compared_value(version);
                     value
-                        .map_or(Ok(()), |it| budget.check_readable(&mvcc.values, it))
+                        .map_or(Ok(()), |it| budget.check_readable(&self.values, it))
                         .map(|()| true)
                 })?;
             }
@@ -281,24 +279,6 @@ impl Store {
             Op::Delete(delete) => charge(&delete.keys, 0, budget),
             Op::Txn(nested) => self.charge_txn(nested, budget),
         })
-    }
-
-    /// The most that the versions of `txn` can count for against `limit`, including the values that
-    /// it keeps.
-    pub(crate) fn put_bytes(&self, txn: &Txn, limit: Limit) -> u64 {
-        let bytes = |op: &Op| match op {
-            Op::Put(Put { key, value: Some(value), .. }) => {
-                let bytes = (VERSION_OVERHEAD_BYTES + key.len() + value.len()) as u64;
-                counted(limit, bytes, large_bytes(value.len()).min(value.len()) as u64)
-            }
-            Op::Put(put) => {
-                let size = |it: &Version| counted(limit, it.size() as u64, it.large_bytes() as u64);
-                self.mvcc.get(&put.key).map_or(0, size)
-            }
-            Op::Txn(nested) => self.put_bytes(nested, limit),
-            Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => 0,
-        };
-        txn.operations().map(bytes).sum()
     }
 
     /// Evaluates a read-only transaction at the current revision.
@@ -363,7 +343,12 @@ impl Store {
                     if budget.spent() > replay.work_max {
                         return Err(replay.outcome.omitted().into());
                     }
-                    OpResult::Range(self.mvcc.range(range, replay.position, budget)?)
+                    OpResult::Range(self.mvcc.range(
+                        range,
+                        replay.position,
+                        &self.values,
+                        budget,
+                    )?)
                 }
                 Op::Put(put) => {
                     let mut previous = None;
@@ -409,7 +394,7 @@ impl Store {
     ) -> Result<Option<Item>, ReadError> {
         let replaced =
             change.and_then(Change::replaced).filter(|old| budget.keeps(old.item_size()));
-        replaced.map(|old| budget.item(&self.mvcc.values, old)).transpose()
+        replaced.map(|old| budget.item(&self.values, old)).transpose()
     }
 
     /// The next changes belong to this delete for as long as they are tombstones within its range:

@@ -3,10 +3,10 @@
 use crate::api::{Item, Key, Stamp};
 use crate::bytes::{Bytes, allocated};
 use crate::collections::cow_map::Summary;
+use crate::config::SMALL_BYTES_MAX;
 use crate::id::{LeaseId, Revision};
-use crate::store::value::{self, Handle, Value};
-use crate::store::values::SMALL_BYTES_MAX;
 use crate::time::ClusterTime;
+use crate::values::{CorruptFile, Handle, Value, ValueReader, Values};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ impl Position {
 pub(crate) struct Version {
     pub(crate) key: Key,
     /// `None` in a tombstone, whose remaining fields are zero except for `position`.
-    #[serde(with = "value::encoding")]
+    #[serde(with = "crate::values::encoding")]
     pub(crate) value: Option<Value>,
     /// The change that wrote this version. Its revision is the key's `mod_revision`.
     pub(crate) position: Position,
@@ -75,9 +75,24 @@ impl Version {
         self.value.is_some()
     }
 
-    /// The handle of its value, if that is in the table.
+    /// The handle of its value, if that is large.
     pub(crate) fn handle(&self) -> Option<Handle> {
         self.value.as_ref()?.handle()
+    }
+
+    /// Replaces its handle with the bytes, so that it can be encoded for other nodes. Blocks if
+    /// they are cold.
+    pub(crate) fn inline_value(
+        self: &mut Arc<Self>,
+        values: &Values,
+        reader: &mut ValueReader,
+    ) -> Result<(), CorruptFile> {
+        if let Some(value @ Value::Stored(handle)) = &self.value {
+            let bytes = values.read(value, reader)?;
+            let checksum = handle.checksum;
+            Arc::make_mut(self).value = Some(Value::Inline { bytes, checksum });
+        }
+        Ok(())
     }
 
     /// The version as an item that has `value`.

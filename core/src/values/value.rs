@@ -5,11 +5,11 @@ use crate::checksum::crc32;
 use serde::{Deserialize, Serialize};
 use std::hash::{Hash, Hasher};
 
-/// The number of a value in a node's [table](super::values). Numbers ascend, and are local to the
-/// node, so they are never part of a result or a hash.
+/// The number of a value among a node's [`Values`](super::Values). Numbers ascend, and are local to
+/// the node, so they are never part of a result or a hash.
 pub(crate) type ValueId = u64;
 
-/// Refers to a value in the table, and says what its bytes must be.
+/// Refers to a large value, and says what its bytes must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Handle {
     pub(crate) id: ValueId,
@@ -26,6 +26,33 @@ impl Handle {
     /// Whether `bytes` have the length and the checksum of the value.
     pub(crate) fn matches(self, bytes: &[u8]) -> bool {
         bytes.len() == self.len() && crc32(0, bytes) == self.checksum
+    }
+}
+
+/// The total length of the values of `handles`, in bytes.
+pub(super) fn total_bytes(handles: &[Handle]) -> u64 {
+    handles.iter().map(|handle| u64::from(handle.length)).sum()
+}
+
+/// The values that something still refers to. All others are dead, and stay so.
+#[derive(Clone, Debug)]
+pub struct LiveValues {
+    /// In ascending order, and each only once.
+    pub(super) handles: Vec<Handle>,
+}
+
+impl LiveValues {
+    /// Collects `references`, in which a handle may appear any number of times.
+    pub(crate) fn new(references: impl Iterator<Item = Handle>) -> Self {
+        let mut handles: Vec<Handle> = references.collect();
+        handles.sort_unstable();
+        handles.dedup();
+        Self { handles }
+    }
+
+    /// The total length of the values before compression, in bytes.
+    pub fn bytes(&self) -> u64 {
+        total_bytes(&self.handles)
     }
 }
 
@@ -81,8 +108,8 @@ impl Hash for Value {
 }
 
 /// The encoding of a version's value. Without a handle, it equals that of an `Option<Bytes>`. Only
-/// a node's own snapshots have handles; everything else [inlines](super::values) them first.
-pub(super) mod encoding {
+/// a node's own snapshots have handles; everything else gets the bytes in their place.
+pub(crate) mod encoding {
     use super::{Bytes, Handle, Value};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

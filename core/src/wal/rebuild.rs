@@ -10,7 +10,7 @@ use crate::id::{Index, Revision};
 use crate::raft::{Entry, Payload};
 use crate::store::Store;
 use crate::store::undo::{Removal, UndoHistory, UndoWrite};
-use crate::store::values::CorruptFile;
+use crate::values::CorruptFile;
 use crate::wal::record::VERSION;
 use crate::wal::{Replay, ReplayError, Snapshot, Unsupported};
 
@@ -98,7 +98,7 @@ impl Rebuild {
         Ok(())
     }
 
-    /// The store so far, for [`Store::spill_values`].
+    /// The store so far, for [`Values::spill`](crate::values::Values::spill).
     pub fn store_mut(&mut self) -> &mut Store {
         &mut self.state.store
     }

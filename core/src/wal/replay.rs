@@ -3,7 +3,7 @@
 use crate::id::{EntryId, Index};
 use crate::injected::{Bug, injected};
 use crate::raft::{Entry, HardState, SnapshotMeta};
-use crate::store::values::CorruptFile;
+use crate::values::CorruptFile;
 use crate::wal::Unsupported;
 use crate::wal::index::{LogIndex, Scan};
 use crate::wal::record::{self, ALIGN, Body, Record};

@@ -6,7 +6,7 @@
 //! `docs/formats.md` specifies the bytes.
 //!
 //! A *whole* snapshot has all values, and is what other nodes and backups get. A node saves its own
-//! state as a *local* snapshot, which has handles instead of [large values](crate::store::values),
+//! state as a *local* snapshot, which has handles instead of [large values](crate::values),
 //! and lists their files in its second part.
 
 mod decoder;

@@ -78,7 +78,7 @@ impl Backup {
             compact_revision: store.compact_revision(),
             keys: store.len(),
             leases: store.lease_count(),
-            store_bytes: store.bytes() as u64,
+            store_bytes: store.footprint().data_bytes() as u64,
             users: auth.users.len(),
             roles: auth.roles.len(),
             is_auth_enabled: store.auth().is_enabled(),

@@ -2,7 +2,7 @@
 
 #[cfg(feature = "archive")]
 use raft_kv_client::ClientError;
-use raft_kv_core::store::values::CorruptFile;
+use raft_kv_core::values::CorruptFile;
 use std::fmt;
 
 /// Why an operation on a file or an archive has failed. `Display` prints `what happened; what to

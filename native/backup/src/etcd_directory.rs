@@ -11,7 +11,7 @@ use crate::file;
 use crate::format::{CHUNK_BYTES, Checksum, consistent_index};
 use crate::progress::Progress;
 use log::Log;
-use raft_kv_core::store::values::CorruptFile;
+use raft_kv_core::values::CorruptFile;
 use raft_kv_core::wal::snapshot::Encoder;
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;

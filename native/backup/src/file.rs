@@ -75,7 +75,7 @@ impl PartialBackup {
         let mut measured = 0;
         let chunks = format.encode(backup, |bytes| {
             measured += bytes as u64;
-            progress.bytes("Measuring", measured, backup.snapshot.store.total_bytes());
+            progress.bytes("Measuring", measured, backup.snapshot.store.footprint().total_bytes());
         })?;
         let total = chunks.remaining_bytes();
         for chunk in chunks {

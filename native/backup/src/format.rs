@@ -9,7 +9,7 @@ pub(crate) use etcd::consistent_index;
 use crate::content::Backup;
 use crate::progress::Progress;
 use crate::scratch::Scratch;
-use raft_kv_core::store::values::CorruptFile;
+use raft_kv_core::values::CorruptFile;
 use ring::digest::{Context, SHA256};
 use std::cell::Cell;
 use std::fmt;

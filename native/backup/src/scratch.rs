@@ -4,7 +4,7 @@
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::store::Store;
-use raft_kv_core::store::values::{SharedFile, ValueDirectory};
+use raft_kv_core::values::{SharedFile, ValueDirectory};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -16,8 +16,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// files from several places.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1 << 63);
 
-/// A temporary file for [`Store::spill_values`]. It has no name, so only this process can read it,
-/// and its space returns when the last clone of the store is dropped, even after a crash.
+/// A temporary file for [`Values::spill`](crate::values::Values::spill). It has no name, so only
+/// this process can read it, and its space returns when the last clone of the store is dropped,
+/// even after a crash.
 #[derive(Debug)]
 pub struct Scratch {
     /// Where the file may be created, the best place last.
@@ -45,7 +46,7 @@ impl Scratch {
     /// # Errors
     /// The file cannot be written. The error says what to do.
     pub fn spill(&mut self, store: &mut Store) -> io::Result<()> {
-        store.spill_values(self).map_err(|NoSpace| {
+        store.values_mut().spill(self).map_err(|NoSpace| {
             let error = self.failure.take().unwrap_or(io::ErrorKind::NotFound.into());
             let advice = "set TMPDIR to a directory with room for them";
             io::Error::other(format!(

@@ -5,9 +5,9 @@ use crate::checker::{Check, CheckFailure, Checker, Property, ensure};
 use crate::disk::Checkpoint;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::{Index, NodeId, Revision};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::values::ValueLimits;
 
 impl Checker {
     /// Checks a checkpoint that `node` has stored under these `limits`.
@@ -20,13 +20,14 @@ impl Checker {
     ) -> Check {
         let store = &checkpoint.snapshot.store;
         let last = checkpoint.snapshot.meta.last;
-        let files = store.value_files();
+        let files = store.values().files();
         let stored_bytes = files.value_bytes();
 
         // A file is rewritten once more than half of it is dead, unless it cannot be read.
-        let is_corrupt = files.corruption().is_some() || store.corrupt_files().next().is_some();
+        let is_corrupt =
+            files.corruption().is_some() || store.values().corrupt_files().next().is_some();
         if checkpoint.had_room && !files.needs_flush() && !is_corrupt {
-            let live_bytes = store.live_value_bytes();
+            let live_bytes = store.live_values().bytes();
             ensure(stored_bytes <= 2 * live_bytes, Property::ValueFiles, || {
                 format!(
                     "the checkpoint {last} of node {node} keeps {stored_bytes} bytes of values, of \
@@ -70,7 +71,7 @@ impl Checker {
 
 /// Checks that the files of `node` have every value of `store`, which it has read from its disk.
 pub(super) fn check_readable(node: NodeId, store: &Store) -> Check {
-    store.verify_values().map_err(|corruption| CheckFailure {
+    store.values().verify(&store.live_values()).map_err(|corruption| CheckFailure {
         property: Property::ValueFiles,
         facts: format!("the snapshot of node {node} lacks a value: {corruption}"),
     })

@@ -122,7 +122,7 @@ impl Sim {
 
         let node = &mut self.nodes[index];
         let last = checkpoint.snapshot.meta.last.index;
-        let files = checkpoint.snapshot.store.value_files().clone();
+        let files = checkpoint.snapshot.store.values().files().clone();
         let purged = files.purged();
         let input = Input::Values(ValueInput::Saved { last, files });
         if self.options.storage.is_some() {
@@ -142,9 +142,9 @@ impl Sim {
     fn note_replaced_files(&mut self, index: usize, checkpoint: &Checkpoint) {
         let node = &self.nodes[index];
         let Some(replica) = node.replica() else { return };
-        let files = checkpoint.snapshot.store.value_files();
-        let before = replica.store().value_files().files().map(|(number, _)| number);
-        let is_gone = |number: &u64| files.files().all(|(listed, _)| listed != *number);
+        let files = checkpoint.snapshot.store.values().files();
+        let before = replica.store().values().files().iter().map(|(number, _)| number);
+        let is_gone = |number: &u64| files.iter().all(|(listed, _)| listed != *number);
         let gone: Vec<u64> = before.filter(is_gone).collect();
         let was_corrupt = node.disk.bad_bytes.iter().any(|(file, _)| gone.contains(file));
         let is_repaired = was_corrupt && replica.store_status().values.corrupt_files > 0;

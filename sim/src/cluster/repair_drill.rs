@@ -13,7 +13,7 @@ use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::replica::{Input, ValueInput};
-use raft_kv_core::store::values::CorruptFile;
+use raft_kv_core::values::CorruptFile;
 
 /// The repair may take this many recovery periods. A request to each member that is gone has to
 /// time out, and a search that has failed is repeated only after a pause.
@@ -44,7 +44,7 @@ impl Sim {
             let listed = node
                 .replica()
                 .into_iter()
-                .flat_map(|replica| replica.store().value_files().files());
+                .flat_map(|replica| replica.store().values().files().iter());
             files.extend(listed.map(|(file, _)| (node.id, file)));
         }
         let Some(faults) = self.options.faults.as_ref().filter(|_| is_wanted) else {
@@ -74,7 +74,7 @@ impl Sim {
         let Some(replica) = node.replica().filter(|_| !node.disk.bad_bytes.is_empty()) else {
             return Ok(());
         };
-        let is_replaced = replica.store().value_files().files().all(|(listed, _)| listed != file);
+        let is_replaced = replica.store().values().files().iter().all(|(listed, _)| listed != file);
         ensure(is_replaced, Property::ValueFiles, || {
             format!("node {id} never replaces value file {file}, although others have its values")
         })

@@ -44,7 +44,7 @@ impl Sim {
     pub(super) fn corrupt_value_file(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let Some(replica) = &node.replica else { return };
-        let files = Vec::from_iter(replica.store().value_files().files());
+        let files = Vec::from_iter(replica.store().values().files().iter());
         node.disk.bad_bytes.retain(|(file, _)| files.iter().any(|(number, _)| number == file));
         if !files.is_empty() && node.disk.bad_bytes.len() < BAD_BYTES_MAX {
             let (number, file) = self.fetch_random.pick(&files);
@@ -75,9 +75,9 @@ impl Sim {
     pub(super) fn back_up_values(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
         let Some(snapshot) = node.replica().and_then(Replica::clone_state) else { return Ok(()) };
-        let Err(corruption) =
-            with_bad_bytes(self.bad_bytes_of(index), || snapshot.store.verify_values())
-        else {
+        let Err(corruption) = with_bad_bytes(self.bad_bytes_of(index), || {
+            snapshot.store.values().verify(&snapshot.store.live_values())
+        }) else {
             return Ok(());
         };
         self.checker.check_corruption(node.id)?;

@@ -6,7 +6,8 @@ use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{EntryId, Index};
-use raft_kv_core::store::values::FileSet;
+use raft_kv_core::replica::flush_values;
+use raft_kv_core::values::FileSet;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{self, Op, ReplayError, SEGMENT_HEADER_BYTES, Snapshot};
 use std::collections::BTreeMap;
@@ -120,10 +121,11 @@ impl Files {
     /// Writes the value files for a local snapshot. While there are faults, every other one has
     /// little room for rewrites. Returns whether this one had enough.
     pub(super) fn flush_values(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
-        self.saved.iter().for_each(|files| store.adopt_files(files.clone()));
+        self.saved.iter().for_each(|files| store.values_mut().adopt_files(files.clone()));
         let has_room = self.always_has_room || meta.last.index.0.is_multiple_of(2);
-        let free_bytes = if has_room { u64::MAX } else { store.checkpoint_bytes() + 1_000 };
-        store.flush_values(&mut self.values, free_bytes).expect("the disk has space");
+        let free_bytes =
+            if has_room { u64::MAX } else { store.footprint().checkpoint_bytes() + 1_000 };
+        flush_values(store, &mut self.values, free_bytes).expect("the disk has space");
         has_room
     }
 
@@ -131,7 +133,7 @@ impl Files {
         match op {
             Op::StoreSnapshot(mut snapshot) => {
                 let had_room = self.flush_values(&mut snapshot);
-                let files = self.saved.insert(snapshot.store.value_files().clone());
+                let files = self.saved.insert(snapshot.store.values().files().clone());
                 self.values.on_stored(files);
                 let snapshot: Arc<Snapshot> = snapshot.into();
                 self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.clone()));

@@ -7,7 +7,7 @@
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::store::Store;
-use raft_kv_core::store::values::{FileSet, MemoryValues, SharedFile, ValueDirectory};
+use raft_kv_core::values::{FileSet, MemoryValues, SharedFile, ValueDirectory};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(crate) fn with_bad_bytes<T>(bad_bytes: BadBytes, work: impl FnOnce() -> T) -
 /// Whether `store` was loaded without one of its files. The simulator cannot read its values then,
 /// not even outside [`with_bad_bytes`], until the node has repaired that file.
 pub(crate) fn lacks_a_file(store: &Store) -> bool {
-    store.value_files().unreadable().next().is_some()
+    store.values().files().unreadable().next().is_some()
 }
 
 /// The files that are on the disk.
@@ -48,7 +48,7 @@ pub(crate) struct ValueFiles {
 impl ValueFiles {
     /// Notes that a snapshot with these files has been stored.
     pub(crate) fn on_stored(&mut self, listed: &FileSet) {
-        let is_listed = |number: &u64| listed.files().any(|(it, _)| it == *number);
+        let is_listed = |number: &u64| listed.iter().any(|(it, _)| it == *number);
         self.obsolete = self.files.keys().copied().filter(|number| !is_listed(number)).collect();
     }
 

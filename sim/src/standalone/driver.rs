@@ -13,7 +13,7 @@ use raft_kv_core::error::Error;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::{Configuration, Durable, HardState, Member};
-use raft_kv_core::replica::{DiskCapacity, Input, Replica, UndoInput, ValueInput};
+use raft_kv_core::replica::{DiskCapacity, Input, Replica, UndoInput, ValueInput, flush_values};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::{Instant, UnixTime};
@@ -133,9 +133,11 @@ impl<'a> Driver<'a> {
             let facts = format!("the snapshot of entry {} cannot be read: {error}", meta.last);
             CheckFailure { property: Property::Restore, facts }
         })?;
-        loaded.store.spill_values(&mut self.values).expect("the disk has space");
+        loaded.store.values_mut().spill(&mut self.values).expect("the disk has space");
         self.checker.on_snapshot_read(NODE, meta.last.index, &loaded.store)?;
-        let summary = |it: &Store| (it.state_hash(0), it.used_bytes(), it.logical_bytes());
+        let summary = |it: &Store| {
+            (it.state_hash(0), it.footprint().used_bytes(), it.footprint().logical_bytes())
+        };
         ensure(summary(&store) == summary(&loaded.store), Property::Restore, || {
             format!(
                 "a snapshot has changed the hash or the size of the state at entry {}",
@@ -237,8 +239,9 @@ impl<'a> Driver<'a> {
                 self.checker.on_sync(NODE, write.seq)?;
                 inputs.push(Input::Persisted(write.seq));
                 if let Some(Snapshot { meta, mut store }) = write.snapshot.map(|it| *it) {
-                    store.flush_values(&mut self.values, u64::MAX).expect("the disk has space");
-                    let (last, files) = (meta.last.index, store.value_files().clone());
+                    flush_values(&mut store, &mut self.values, u64::MAX)
+                        .expect("the disk has space");
+                    let (last, files) = (meta.last.index, store.values().files().clone());
                     inputs.push(Input::Values(ValueInput::Saved { last, files }));
                 }
             }

@@ -6,18 +6,18 @@ use crate::api::{
 };
 use crate::blocks::{NoSpace, Sink};
 use crate::bytes::Bytes;
-use crate::config::Limits;
+use crate::config::{Limits, SMALL_BYTES_MAX, ValueLimits};
 use crate::error::Error;
 use crate::id::{EntryId, Index, Revision};
 use crate::raft::SnapshotMeta;
+use crate::replica::flush_values;
 use crate::request::Reply;
-use crate::store::value::Value;
-use crate::store::values::{
-    CorruptFile, MemoryValues, SMALL_BYTES_MAX, SharedFile, ValueDirectory, ValueLimits,
-    ValueReader, Wanted, memory_of,
-};
+use crate::store::references::{NamedValue, lost_values};
 use crate::store::{ReadError, Store, WorkBudget};
 use crate::time::ClusterTime;
+use crate::values::{
+    CorruptFile, MemoryValues, ScrubPosition, SharedFile, Value, ValueDirectory, ValueReader,
+};
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{self, Decoder, Encoder};
 
@@ -28,6 +28,9 @@ const LIMITS: ValueLimits = ValueLimits {
     block_bytes: 500,
     file_bytes: 2_000,
 };
+
+/// What the cache counts for one [`value`]: its 200 bytes, and its slot.
+const VALUE_MEMORY_BYTES: u64 = 296;
 
 /// A store with its files. Ten values fill a file, and two a block.
 struct Fixture {
@@ -48,7 +51,7 @@ impl Fixture {
     /// Has the keys up to `count`, each with the value of its number, in files only.
     fn cold(count: usize) -> Self {
         let mut it = Self { store: Store::default(), files: MemoryValues::new(), index: Index(0) };
-        it.store.set_value_limits(LIMITS);
+        it.store.values_mut().set_limits(LIMITS);
         (0..count).for_each(|number| it.set(number, number));
         it.save();
         it
@@ -78,12 +81,12 @@ impl Fixture {
     }
 
     fn save(&mut self) {
-        self.store.flush_values(&mut self.files, u64::MAX).unwrap();
-        self.store.shrink_cache(0, usize::MAX);
+        flush_values(&mut self.store, &mut self.files, u64::MAX).unwrap();
+        self.store.values_mut().shrink_cache(0, usize::MAX);
     }
 
     fn numbers(&self) -> Vec<u64> {
-        self.store.value_files().files().map(|(number, _)| number).collect()
+        self.store.values().files().iter().map(|(number, _)| number).collect()
     }
 
     fn meta(&self) -> SnapshotMeta {
@@ -124,8 +127,8 @@ fn handle_takes_no_more_memory_than_the_bytes_did() {
 fn saved_values_leave_the_memory_and_change_neither_hash_nor_snapshot() {
     let (cold, mut warm) = (Fixture::cold(25), Fixture::cold(0));
     (0..25).for_each(|number| warm.set(number, number));
-    assert_eq!((cold.store.cached_bytes(), cold.numbers()), (0, vec![1, 2, 3]));
-    assert!(warm.store.dirty_bytes() > 25 * 200);
+    assert_eq!((cold.store.values().cached_bytes(), cold.numbers()), (0, vec![1, 2, 3]));
+    assert!(warm.store.values().dirty_bytes() > 25 * 200);
     assert_eq!(cold.store.state_hash(0), warm.store.state_hash(0));
     let whole = |it: &Fixture| snapshot::encode(&it.meta(), &it.store);
     assert_eq!(whole(&cold), whole(&warm));
@@ -165,7 +168,7 @@ fn save_writes_only_what_is_new_and_still_in_use() {
     (100..105).for_each(|of| it.set(0, of));
     it.compact();
     it.save();
-    assert_eq!((it.numbers(), it.store.value_files().value_bytes()), (vec![1, 2, 3], 21 * 200));
+    assert_eq!((it.numbers(), it.store.values().files().value_bytes()), (vec![1, 2, 3], 21 * 200));
 }
 
 /// Badger #767: the space of deleted values did not return.
@@ -177,7 +180,7 @@ fn mostly_dead_files_are_rewritten_and_dead_ones_dropped() {
     assert_eq!(it.numbers(), [1, 2, 3], "the history still has the values");
     it.compact();
     it.save();
-    assert_eq!((it.numbers(), it.store.value_files().value_bytes()), (vec![4, 3], 12 * 200));
+    assert_eq!((it.numbers(), it.store.values().files().value_bytes()), (vec![4, 3], 12 * 200));
     it.restart();
     assert_eq!(
         [10, 12, 29].map(|at| get(&it.store, at).unwrap()),
@@ -191,13 +194,14 @@ fn rewrite_is_bounded_and_gives_way_on_a_short_disk() {
     (0..200).filter(|number| number % 10 > 1).for_each(|number| it.delete(number));
     it.compact();
     let mut short = it.store.clone();
-    short.flush_values(&mut it.files, short.checkpoint_bytes()).unwrap();
-    assert_eq!(short.value_files().files().count(), 20);
-    assert!(!short.value_files().needs_flush(), "another save would have no more room");
+    let free_bytes = short.footprint().checkpoint_bytes();
+    flush_values(&mut short, &mut it.files, free_bytes).unwrap();
+    assert_eq!(short.values().files().iter().count(), 20);
+    assert!(!short.values().files().needs_flush(), "another save would have no more room");
     it.save();
-    assert!(it.store.value_files().needs_flush());
+    assert!(it.store.values().files().needs_flush());
     it.save();
-    assert_eq!((it.numbers().len(), it.store.value_files().needs_flush()), (4, false));
+    assert_eq!((it.numbers().len(), it.store.values().files().needs_flush()), (4, false));
 }
 
 #[test]
@@ -234,9 +238,9 @@ fn late_save_and_late_read_revive_no_deleted_key() {
     clone.read_range(&Range::new(KeyRange::Key(key(0))), &mut budget).unwrap();
     it.delete(0);
     it.compact();
-    clone.flush_values(&mut it.files, u64::MAX).unwrap();
-    it.store.adopt_files(clone.value_files().clone());
-    it.store.insert_cached(Index(0), budget.take_loaded());
+    flush_values(&mut clone, &mut it.files, u64::MAX).unwrap();
+    it.store.values_mut().adopt_files(clone.values().files().clone());
+    it.store.values_mut().insert_cached(Index(0), budget.take_loaded());
     assert_eq!((it.numbers(), get(&it.store, 0)), (vec![2], Ok(None)));
 }
 
@@ -245,10 +249,10 @@ fn files_and_values_from_before_a_load_are_ignored() {
     let (old, mut it) = (Fixture::cold(5), Fixture::cold(0));
     (0..5).for_each(|number| it.set(number, 100 + number));
     it.store = snapshot::decode(&snapshot::encode(&it.meta(), &it.store)).unwrap().store;
-    it.store.adopt_files(old.store.value_files().clone());
+    it.store.values_mut().adopt_files(old.store.values().files().clone());
     assert_eq!(it.numbers(), [0; 0]);
     it.save();
-    it.store.insert_cached(Index(0), vec![(0, value(0))]);
+    it.store.values_mut().insert_cached(Index(0), vec![(0, value(0))]);
     assert_eq!(get(&it.store, 0), Ok(Some(value(100))));
 }
 
@@ -260,7 +264,7 @@ fn value_that_a_put_has_kept_outlives_its_first_version() {
     it.write(Write::Txn(Op::Put(keep).into()));
     it.set(1, 1);
     it.compact();
-    assert_eq!(it.store.dirty_bytes(), 2 * memory_of(200));
+    assert_eq!(it.store.values().dirty_bytes(), 2 * VALUE_MEMORY_BYTES);
     it.save();
     assert_eq!(get(&it.store, 0), Ok(Some(value(7))));
 }
@@ -281,9 +285,9 @@ fn failed_save_leaves_the_values_in_memory() {
     }
     let mut it = Fixture::cold(2);
     it.set(2, 2);
-    assert_eq!(it.store.flush_values(&mut Full, 0), Err(NoSpace));
-    it.store.shrink_cache(0, usize::MAX);
-    assert_eq!(it.store.cached_bytes(), memory_of(200));
+    assert_eq!(flush_values(&mut it.store, &mut Full, 0), Err(NoSpace));
+    it.store.values_mut().shrink_cache(0, usize::MAX);
+    assert_eq!(it.store.values().cached_bytes(), VALUE_MEMORY_BYTES);
     assert!((0..3).all(|number| get(&it.store, number) == Ok(Some(value(number)))));
 }
 
@@ -298,10 +302,10 @@ fn any_flipped_bit_gives_the_right_value_or_an_error_and_a_scrub_finds_it() {
         let is_right = |(number, result): &(usize, _)| *result == Ok(Some(value(*number)));
         assert!(results.iter().all(|it| is_right(it) || it.1 == Err(Error::CorruptValue)));
         let lost = results.iter().filter(|it| !is_right(it)).count();
-        assert_eq!(it.store.lost_values(1).len(), lost);
-        assert!(lost == 2 || it.store.value_files().unreadable().count() == 1, "byte {offset}");
+        assert_eq!(lost_values(&it.store, 1).len(), lost);
+        assert!(lost == 2 || it.store.values().files().unreadable().count() == 1, "byte {offset}");
         assert_eq!(
-            it.store.scrub_from((0, 0), 1 << 20).unwrap().run(),
+            it.store.values().files().scrub_from(ScrubPosition::default(), 1 << 20).unwrap().run(),
             Err(CorruptFile { file: 1 })
         );
     }
@@ -326,19 +330,20 @@ fn save_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
     it.restart();
     it.save();
     assert_eq!(
-        (it.numbers(), it.store.value_files().corruption()),
+        (it.numbers(), it.store.values().files().corruption()),
         (vec![1], Some(CorruptFile { file: 1 }))
     );
 
-    assert!(it.store.mark_corrupt(1));
-    for Wanted { name, handle } in it.store.lost_values(1) {
-        assert!(!it.store.add_copy(1, handle, Some(value(9))));
-        let copy = intact.store.named_value(&name, &mut ValueReader::default()).unwrap();
-        assert!(it.store.add_copy(1, handle, copy));
+    it.store.values_mut().mark_corrupt(CorruptFile { file: 1 });
+    for NamedValue { name, handle } in lost_values(&it.store, 1) {
+        assert!(!it.store.values_mut().add_copy(1, handle, value(9)));
+        let named = intact.store.value_named(&name).unwrap();
+        let copy = intact.store.values().read(named, &mut ValueReader::default()).unwrap();
+        assert!(it.store.values_mut().add_copy(1, handle, copy));
     }
-    it.store.complete_repair(1);
+    it.store.values_mut().complete_repair(1);
     it.save();
-    assert_eq!((it.numbers().contains(&1), it.store.corrupt_files().count()), (false, 0));
+    assert_eq!((it.numbers().contains(&1), it.store.values().corrupt_files().count()), (false, 0));
     it.restart();
     assert_eq!(get(&it.store, 1), Ok(Some(value(1))));
 }
@@ -346,10 +351,10 @@ fn save_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
 #[test]
 fn rescue_drops_only_the_keys_whose_value_is_lost() {
     let mut it = Fixture::cold(6);
-    assert_eq!(it.store.drop_corrupt(), None);
+    assert_eq!(it.store.delete_unreadable_keys(), None);
     it.flip(1, 0);
     it.restart();
-    assert_eq!(it.store.drop_corrupt(), Some(vec![key(0), key(1)]));
+    assert_eq!(it.store.delete_unreadable_keys(), Some(vec![key(0), key(1)]));
     let rescued = snapshot::decode(&snapshot::encode(&it.meta(), &it.store)).unwrap().store;
     assert!(rescued.items().map(|item| item.value).eq((2..6).map(|it| Some(value(it)))));
 }
@@ -360,10 +365,10 @@ fn purge_rewrites_every_file_with_a_dead_value_once_the_history_is_collected() {
     it.delete(15);
     it.write(Write::Purge);
     it.save();
-    assert_eq!((it.numbers(), it.store.value_files().purged()), (vec![1, 2, 3], Index(0)));
+    assert_eq!((it.numbers(), it.store.values().files().purged()), (vec![1, 2, 3], Index(0)));
     it.collect();
     it.save();
-    assert_eq!((it.numbers(), it.store.value_files().purged()), (vec![1, 4, 3], it.index));
+    assert_eq!((it.numbers(), it.store.values().files().purged()), (vec![1, 4, 3], it.index));
     let holds = |number: &u64| it.files[number].windows(5).any(|bytes| bytes == b"<015>");
     assert!(holds(&2) && !it.numbers().iter().any(holds));
 }
@@ -422,11 +427,11 @@ fn load_spills_its_values_and_asks_for_a_save() {
     for chunk in snapshot::encode(&source.meta(), &source.store).chunks(1_000) {
         decoder.push(chunk).unwrap();
         let store = decoder.store_mut().unwrap();
-        store.spill_values(&mut files).unwrap();
-        assert!(store.cached_bytes() <= 2 * LIMITS.file_bytes);
+        store.values_mut().spill(&mut files).unwrap();
+        assert!(store.values().cached_bytes() <= 2 * LIMITS.file_bytes);
     }
     let loaded = decoder.finish().unwrap().store;
-    assert!(loaded.items().eq(source.store.items()) && loaded.value_files().needs_flush());
+    assert!(loaded.items().eq(source.store.items()) && loaded.values().files().needs_flush());
 }
 
 #[test]

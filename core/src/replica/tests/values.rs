@@ -6,9 +6,10 @@ use super::*;
 use crate::api::{Compare, KeyRange, Op, Put, Relation, Target, Txn, Watch, WatchEvent};
 use crate::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use crate::bytes::Bytes;
+use crate::config::ValueLimits;
 use crate::request::{Consistency, Wait};
 use crate::store::undo::MemoryDirectory;
-use crate::store::values::{MemoryValues, SharedFile, ValueDirectory, ValueLimits};
+use crate::values::{MemoryValues, SharedFile, ValueDirectory};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -115,7 +116,7 @@ impl Cluster {
         it.run(SECOND);
         it.inputs.extend((0..it.nodes.len()).map(|node| (node, Input::Snapshot)));
         it.run(SECOND);
-        assert!(it.nodes.iter().all(|(node, _)| node.store().cached_bytes() == 0));
+        assert!(it.nodes.iter().all(|(node, _)| node.store().values().cached_bytes() == 0));
         it
     }
 
@@ -137,9 +138,9 @@ impl Cluster {
                 self.inputs.push((node, Input::JobDone(job.run(&MemoryDirectory::new()))));
             }
             for (node, mut snapshot) in self.held_saves.extract_if(.., |_| !self.holds_saves) {
-                snapshot.store.flush_values(&mut self.nodes[node].1, u64::MAX).unwrap();
+                flush_values(&mut snapshot.store, &mut self.nodes[node].1, u64::MAX).unwrap();
                 let (last, files) =
-                    (snapshot.meta.last.index, snapshot.store.value_files().clone());
+                    (snapshot.meta.last.index, snapshot.store.values().files().clone());
                 self.inputs.push((node, Input::Values(ValueInput::Saved { last, files })));
             }
         }
@@ -222,7 +223,7 @@ fn cold_read_delays_no_write_and_returns_its_value_to_the_cache() {
 
     it.inputs.push((0, Input::Values(ValueInput::CacheRoom(0))));
     it.run(STEP);
-    assert_eq!(it.nodes[0].0.store().cached_bytes(), 0);
+    assert_eq!(it.nodes[0].0.store().values().cached_bytes(), 0);
 }
 
 #[test]
@@ -280,7 +281,7 @@ fn save_that_ends_while_a_job_applies_is_not_lost() {
     it.held_kind = "";
     it.run(STEP * 4);
     assert_eq!(it.get(0, "done"), Ok(Some("yes".into())));
-    assert_eq!(it.nodes[0].0.store().cached_bytes(), 0);
+    assert_eq!(it.nodes[0].0.store().values().cached_bytes(), 0);
 }
 
 /// fastetcd #14: a full disk could not even delete.

@@ -9,9 +9,8 @@ use crate::error::Limit;
 use crate::id::LeaseId;
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
-use crate::store::capacity::LEASE_BYTES;
+use crate::store::footprint::{ITEM_BYTES, LEASE_BYTES};
 use crate::store::lease::{Lease, Leases, owner_bytes};
-use crate::store::quota::ITEM_BYTES;
 use std::cmp::Reverse;
 
 impl Lease {

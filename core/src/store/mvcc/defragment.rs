@@ -12,8 +12,8 @@ use crate::store::claims::Claims;
 use crate::store::lease::Leases;
 use crate::store::mvcc::Mvcc;
 use crate::store::mvcc::holes::{Defragmenter, small_bytes};
-use crate::store::value::Value;
 use crate::store::version::Version;
+use crate::values::Value;
 use std::sync::Arc;
 
 impl Mvcc {

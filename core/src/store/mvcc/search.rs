@@ -13,6 +13,7 @@ use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
 use crate::store::mvcc::Mvcc;
 use crate::store::page::Page;
 use crate::store::version::{Position, Subtree, Version};
+use crate::values::Values;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -154,6 +155,7 @@ impl Mvcc {
         &self,
         range: &Range,
         now: Position,
+        values: &Values,
         budget: &mut WorkBudget,
     ) -> Result<RangeResult, ReadError> {
         let at = range.revision.map_or(now, Position::after);
@@ -177,7 +179,7 @@ impl Mvcc {
                     && range.create_revision.admits(version.create_revision)
                 {
                     if is_key_order {
-                        page.push(&self.values, version, range.keys_only, budget)?;
+                        page.push(values, version, range.keys_only, budget)?;
                     } else {
                         selected.push(version);
                     }
@@ -192,7 +194,7 @@ impl Mvcc {
             let passes = selected.len().checked_ilog2().unwrap_or(0) as usize;
             budget.spend(passes * (selected.len() / 2 + bytes / BYTES_PER_UNIT))?;
             if range.sort_by == SortBy::Value {
-                self.sort_by_value(&mut selected, range.descending, budget)?;
+                Self::sort_by_value(&mut selected, range.descending, values, budget)?;
             }
             selected.sort_by(|a, b| {
                 let order = match range.sort_by {
@@ -205,7 +207,7 @@ impl Mvcc {
                 if range.descending { order.reverse() } else { order }
             });
             for version in selected {
-                if !page.push(&self.values, version, range.keys_only, budget)? {
+                if !page.push(values, version, range.keys_only, budget)? {
                     break;
                 }
             }
@@ -221,9 +223,9 @@ impl Mvcc {
 
     /// A stable merge sort that holds two values at a time, so it needs no memory for cold ones.
     fn sort_by_value(
-        &self,
         versions: &mut [&Arc<Version>],
         descending: bool,
+        values: &Values,
         budget: &mut WorkBudget,
     ) -> Result<(), ReadError> {
         if versions.len() < 2 {
@@ -231,12 +233,12 @@ impl Mvcc {
         }
         let mut copy = versions.to_vec();
         let (left, right) = copy.split_at_mut(versions.len() / 2);
-        self.sort_by_value(left, descending, budget)?;
-        self.sort_by_value(right, descending, budget)?;
+        Self::sort_by_value(left, descending, values, budget)?;
+        Self::sort_by_value(right, descending, values, budget)?;
         let mut runs = [&*left, &*right];
         let mut first_of = |run: &[&Arc<Version>]| {
             let value = run.first().and_then(|version| version.value.as_ref());
-            value.map(|value| budget.read(&self.values, value)).transpose()
+            value.map(|value| budget.read(values, value)).transpose()
         };
         let mut heads = [first_of(runs[0])?, first_of(runs[1])?];
         for slot in versions {

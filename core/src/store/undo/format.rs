@@ -11,9 +11,9 @@ use crate::api::{Key, Stamp};
 use crate::binary;
 use crate::blocks::{Block, Corrupt, ReadAt, read_summary};
 use crate::id::Revision;
-use crate::store::values::{CorruptFile, ValueReader, Values};
 use crate::store::version::{Change, Position, Version};
 use crate::time::UnixTime;
+use crate::values::{CorruptFile, ValueReader, Values};
 use serde::{Deserialize, Serialize};
 
 /// The last byte is the version of the format.
@@ -89,7 +89,10 @@ impl Record {
     ) -> Result<(), CorruptFile> {
         let (mut new, mut previous) =
             (change.new.clone(), change.previous.clone().filter(|old| old.is_live()));
-        previous.iter_mut().chain([&mut new]).try_for_each(|it| values.inline(it, reader))?;
+        previous
+            .iter_mut()
+            .chain([&mut new])
+            .try_for_each(|version| version.inline_value(values, reader))?;
         let previous = previous.as_ref().map(|old| (old, &old.stamp));
         binary::append(&(previous, (&new, &new.stamp)), block);
         Ok(())

@@ -224,7 +224,7 @@ impl UndoHistory {
         }
         let merged = self.files[self.files.len() - count..].to_vec();
         let (changes, after) = (store.mvcc.history().clone(), (after, store.time_of(after)));
-        let values = store.mvcc.values.clone();
+        let values = store.values.clone();
         UndoWrite { changes, values, after, last, merged, bytes_max, settings }
     }
 }

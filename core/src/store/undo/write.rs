@@ -6,9 +6,9 @@ use crate::collections::cow_map::CowMap;
 use crate::id::Revision;
 use crate::store::undo::directory::{UndoDirectory, UndoSettings};
 use crate::store::undo::format::{Group, Keys, MAGIC, Mark, Record, Row, Summary, UndoFile};
-use crate::store::values::{CorruptFile, ValueReader, Values};
 use crate::store::version::{Change, Position};
 use crate::time::UnixTime;
+use crate::values::{CorruptFile, ValueReader, Values};
 use std::fmt;
 
 /// About how many bytes a row takes apart from its key.

@@ -205,9 +205,8 @@ impl Watchers {
                 work += 1;
                 if is_wanted {
                     let with_previous = watcher.wants_previous(position.revision);
-                    let shared = shared[usize::from(with_previous)].get_or_insert_with(|| {
-                        Draft::of(change, with_previous, &store.mvcc.values)
-                    });
+                    let shared = shared[usize::from(with_previous)]
+                        .get_or_insert_with(|| Draft::of(change, with_previous, &store.values));
                     stream.unacknowledged_bytes += shared.size();
                     self.dirty.extend(watcher.batch.is_empty().then_some((ticket, id)));
                     watcher.batch.push(shared.clone());

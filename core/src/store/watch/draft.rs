@@ -3,9 +3,8 @@
 use crate::api::{KeyChange, WatchEvent, WatchResponse};
 use crate::bytes::Bytes;
 use crate::id::{Revision, Ticket};
-use crate::store::value::Handle;
-use crate::store::values::{CorruptFile, FileSet, ValueReader, Values};
 use crate::store::version::{Change, Version};
+use crate::values::{CorruptFile, FileSet, Handle, ValueReader, Values};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;

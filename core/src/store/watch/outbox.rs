@@ -50,7 +50,7 @@ impl Stream {
         }
         self.unacknowledged_bytes += RESPONSE_OVERHEAD_BYTES;
         let response = WatchResponse { revision, event: event(Vec::new()) };
-        self.held.push(Held { response, drafts: Some((drafts, store.value_files().clone())) });
+        self.held.push(Held { response, drafts: Some((drafts, store.values().files().clone())) });
     }
 
     fn cold_bytes(&self) -> usize {

@@ -7,10 +7,10 @@
 use crate::config::Limits;
 use crate::store::Store;
 use crate::store::budget::WorkBudget;
-use crate::store::values::Values;
 use crate::store::version::{Change, Position};
 use crate::store::watch::draft::Draft;
 use crate::store::watch::stream::Watcher;
+use crate::values::Values;
 use std::ops::Range;
 
 /// The most work for one lagging watch before it is the next one's turn, apart from a lookup.
@@ -44,14 +44,13 @@ impl Watcher {
                 });
                 let work_max = turn_work.max(budget.spent());
                 let (next, work) =
-                    self.visit_all(changes, &store.mvcc.values, positions.end, work_max, visit);
+                    self.visit_all(changes, &store.values, positions.end, work_max, visit);
                 return (next, budget.spent() + work);
             }
             self.search.exceeded = allowed.max(1);
         }
         let changes = history.iter_from(&positions.start).map(|(_, it)| (it, it.new.work()));
-        let (next, work) =
-            self.visit_all(changes, &store.mvcc.values, positions.end, turn_work, visit);
+        let (next, work) = self.visit_all(changes, &store.values, positions.end, turn_work, visit);
         (next, budget.spent() + work)
     }
 

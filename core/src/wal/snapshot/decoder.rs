@@ -1,11 +1,11 @@
 //! The streaming snapshot decoder.
 
 use crate::checksum::crc32;
-use crate::config::REQUEST_BYTES_CEILING;
+use crate::config::{REQUEST_BYTES_CEILING, ValueLimits};
 use crate::raft::SnapshotMeta;
 use crate::store::Store;
 use crate::store::state::Builder;
-use crate::store::values::{Manifest, MemoryValues, ValueDirectory, ValueLimits, Values};
+use crate::values::{Manifest, MemoryValues, ValueDirectory, Values};
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{
     FirstPart, HEADER_BYTES, LENGTH_BYTES, LOCAL_VERSION, MAGIC, SnapshotError, VERSION,
@@ -57,8 +57,8 @@ impl Decoder {
         Self { is_local: true, limits, ..Self::default() }
     }
 
-    /// The store so far, for [`Store::spill_values`]. `None` before the first part, and for a local
-    /// snapshot, whose large values are in files already.
+    /// The store so far, for [`Values::spill`](crate::values::Values::spill). `None` before the
+    /// first part, and for a local snapshot, whose large values are in files already.
     pub fn store_mut(&mut self) -> Option<&mut Store> {
         self.decoded.as_mut().filter(|_| !self.is_local).map(|decoded| decoded.store.store_mut())
     }
@@ -131,7 +131,7 @@ impl Decoder {
     }
 
     /// Like [`Decoder::finish`], and opens the files of a local snapshot in `directory`. Reads no
-    /// value. The result [names](crate::store::values::FileSet::unreadable) the files that are
+    /// value. The result [names](crate::values::FileSet::unreadable) the files that are
     /// missing or whose end is corrupt.
     ///
     /// # Errors
@@ -143,7 +143,9 @@ impl Decoder {
             (Next::Checksum, Some(Decoded { meta, mut store, manifest }))
                 if self.rest == self.crc.to_le_bytes() && manifest.is_some() == self.is_local =>
             {
-                manifest.into_iter().for_each(|manifest| store.open_files(manifest, directory));
+                if let Some(manifest) = manifest {
+                    store.store_mut().values_mut().open_files(&manifest, directory);
+                }
                 Ok(Snapshot { meta, store: store.finish() })
             }
             (Next::Part | Next::Checksum, _) => Err(SnapshotError::Corrupt),
@@ -173,7 +175,7 @@ impl Decoded {
     fn push(&mut self, part: &[u8], is_local: bool) -> bool {
         if is_local && self.manifest.is_none() {
             let Ok((manifest, [])) = postcard::take_from_bytes(part) else { return false };
-            self.store.expect_files(self.manifest.insert(manifest))
+            self.store.store_mut().values_mut().expect_files(self.manifest.insert(manifest))
         } else {
             self.store.push_encoded(part)
         }

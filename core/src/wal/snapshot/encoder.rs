@@ -3,7 +3,7 @@
 use crate::binary;
 use crate::checksum::crc32;
 use crate::store::state::{Cursor, Stored};
-use crate::store::values::{CorruptFile, ValueReader};
+use crate::values::{CorruptFile, ValueReader};
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, LOCAL_VERSION, MAGIC, NO_MORE_PARTS, VERSION};
 use postcard::ser_flavors::Flavor;
@@ -114,12 +114,12 @@ impl Encoder {
             buffer.push(if self.is_local { LOCAL_VERSION } else { VERSION });
             append_part(&FirstPart { meta: meta.clone(), header: store.header() }, buffer);
             if self.is_local {
-                append_part(&store.manifest(), buffer);
+                append_part(&store.values().manifest(), buffer);
             }
         }
         for (count, (cursor, mut part)) in (1..).zip(store.parts_after(&checkpoint.cursor)) {
             if let Some(part) = part.as_mut().filter(|_| !self.is_local) {
-                store.inline_values(part, reader)?;
+                part.inline_values(store.values(), reader)?;
             }
             match part.map(Stored) {
                 Some(part) if !self.is_local && part.0.data_bytes() >= self.block_bytes() => {

@@ -95,8 +95,9 @@ impl BackupStream {
         let snapshot = &clone.snapshot;
         snapshot.store.auth().require_root(caller)?;
         let store = &snapshot.store;
-        let is_large = store.memory_limit().is_some_and(|it| store.unused_bytes() < it / 2)
-            || store.disk_limit().is_some_and(|it| store.total_bytes() > it / 2);
+        let is_large =
+            store.memory_limit().is_some_and(|it| store.footprint().unused_bytes() < it / 2)
+                || store.disk_limit().is_some_and(|it| store.footprint().total_bytes() > it / 2);
         let permits = if is_large { BACKUPS_MAX as u32 } else { 1 };
         let permit = api.backups.0.clone().try_acquire_many_owned(permits).map_err(|_| BUSY)?;
         let point @ Point { revision, .. } = Point::of(snapshot);

@@ -3,8 +3,8 @@
 use crate::throttle::Throttle;
 use raft_kv_core::replica::ValueInput;
 use raft_kv_core::request::ValueStatus;
-use raft_kv_core::store::values::CorruptFile;
 use raft_kv_core::time::Instant;
+use raft_kv_core::values::CorruptFile;
 use std::time::Duration;
 use tracing::{info, warn};
 

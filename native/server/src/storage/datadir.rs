@@ -8,7 +8,7 @@
 //! | `segment-<number>.wal` | a log segment |
 //! | `retired-<number>.wal` | a segment that is kept only for followers and archivers that lag |
 //! | `snapshot-<term>-<index>.snap` | a snapshot |
-//! | `values-<number>.val` | large values, see [`values`](super::values) |
+//! | `values-<number>.val` | large values, see [`values`](crate::values) |
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `corrupt-<name>` | a file of an earlier incarnation, kept until this one is a voter |
 //! | `raft-kv.history` | events and samples, see [`node_history`](super::node_history) |

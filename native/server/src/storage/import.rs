@@ -187,7 +187,7 @@ pub(super) fn write_log(dir: &DataDir, identity: &Identity, write: &DiskWrite) -
 
 fn write_snapshot(file: &mut File, snapshot: Snapshot, progress: &Progress) -> io::Result<()> {
     // The size in memory exceeds the encoded size, so the progress shown is a lower bound.
-    let total = snapshot.store.bytes() as u64;
+    let total = snapshot.store.footprint().data_bytes() as u64;
     let (mut encoder, mut offset) = (Encoder::new(snapshot, CHUNK_BYTES), 0);
     loop {
         let Some((chunk, is_last)) = encoder.chunk(offset).map_err(io::Error::other)? else {

@@ -110,7 +110,7 @@ impl<F: Fn(Fetched)> Transfer<F> {
         chunk_bytes: usize,
         allowance: Allowance,
     ) -> Result<(), Stop> {
-        let bytes = snapshot.store.retained_bytes();
+        let bytes = snapshot.store.footprint().retained_bytes();
         let mut encoder = Encoder::new(snapshot, chunk_bytes);
         let spooled = match self.write(&mut encoder, bytes, &allowance) {
             Ok(spooled) => spooled,

@@ -50,9 +50,9 @@ impl Pacer {
     /// Registers `clone`. The log will wait for its holder, which must wait for nothing but the
     /// disk once the clone [is costly](Allowance::is_costly).
     pub(crate) fn register(self: &Arc<Self>, clone: &Store) -> Allowance {
-        let room = clone
-            .memory_limit()
-            .map(|capacity| clone.unused_bytes().saturating_add(capacity / ALLOWANCE_DIVISOR));
+        let room = clone.memory_limit().map(|capacity| {
+            clone.footprint().unused_bytes().saturating_add(capacity / ALLOWANCE_DIVISOR)
+        });
         self.allow(room.unwrap_or(u64::MAX).max(ALLOWANCE_BYTES_MIN))
     }
 

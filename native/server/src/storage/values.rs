@@ -1,4 +1,4 @@
-//! A node's [value files](raft_kv_core::store::values), which are named `values-<number>.val`.
+//! A node's [value files](raft_kv_core::values), which are named `values-<number>.val`.
 //!
 //! A file is deleted once nothing holds it. Every clone of the store holds its own files, and this
 //! module holds those that the committed snapshot lists. A backup can therefore read a file that a
@@ -12,7 +12,7 @@ use crate::storage::datadir::{DataDir, create_private, is_full, sync_directory, 
 use crate::storage::name::{Name, own_files};
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::replica::ValueInput;
-use raft_kv_core::store::values::{CorruptFile, FileSet, SharedFile, ValueDirectory};
+use raft_kv_core::values::{CorruptFile, FileSet, SharedFile, ValueDirectory};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -100,7 +100,7 @@ impl ValueFiles {
     /// Lets the files from before the start go, except those that the intact snapshot lists.
     pub(crate) fn on_loaded(&self, listed: &FileSet) {
         let found = &mut self.state().found;
-        *found = listed.files().filter_map(|(number, _)| found.remove_entry(&number)).collect();
+        *found = listed.iter().filter_map(|(number, _)| found.remove_entry(&number)).collect();
     }
 
     /// Holds the files of a snapshot that has been committed, and releases those of the one before.

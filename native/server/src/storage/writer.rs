@@ -23,7 +23,7 @@ use crate::storage::values::ValueFiles;
 use purge::Purges;
 use raft_kv_core::id::{EntryId, Index, WriteSeq};
 use raft_kv_core::raft::LogSize;
-use raft_kv_core::store::values::FileSet;
+use raft_kv_core::values::FileSet;
 use raft_kv_core::wal::{DiskWrite, Op, Wal};
 use saves::Saves;
 use std::collections::{BTreeMap, VecDeque};

@@ -4,7 +4,7 @@ use super::listing::Listing;
 use super::read_prefix;
 use crate::error::NodeError;
 use raft_kv_backup::advice_for_older_version;
-use raft_kv_core::store::values::ValueLimits;
+use raft_kv_core::config::ValueLimits;
 use raft_kv_core::wal::snapshot::{Decoder, FormatCheck};
 use raft_kv_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
 use std::fs::File;

@@ -8,9 +8,10 @@ use crate::storage::datadir::{DataDir, fill_with_zeros};
 use crate::storage::old_entries::FoundLog;
 use crate::storage::values::Stopped;
 use raft_kv_backup::Scratch;
+use raft_kv_core::config::ValueLimits;
 use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::values::{CorruptFile, ValueDirectory, ValueLimits};
+use raft_kv_core::values::{CorruptFile, ValueDirectory};
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_kv_core::wal::{
     Replay, ReplayError, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot,

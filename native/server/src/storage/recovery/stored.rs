@@ -7,11 +7,12 @@ use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::undo::UndoQueue;
 use crate::storage::values::{Session, ValueFiles};
 use crate::throttle::Throttle;
+use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::{LogSize, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::undo::{UndoHistory, UndoTask};
-use raft_kv_core::store::values::{FileSet, ValueLimits};
+use raft_kv_core::values::FileSet;
 use raft_kv_core::wal::{Rebuild, Snapshot};
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -103,7 +104,7 @@ impl StoredState {
         let spill_whole = |store: &mut Store, files: &mut _| {
             // A whole snapshot lists no file, so any there are from an interrupted load of it, and
             // this one may need their space.
-            if store.dirty_bytes() > 0 {
+            if store.values().dirty_bytes() > 0 {
                 values.on_loaded(&FileSet::default());
             }
             spill(store, files)
@@ -113,14 +114,14 @@ impl StoredState {
         });
         let (mut saved, (history, queue)) =
             (saved.transpose()?.unwrap_or_default(), self.undo.unzip());
-        saved.store.set_value_limits(limits);
+        saved.store.values_mut().set_limits(limits);
         // Other members can send the values of a lost file. A sole one must not seem to be intact.
-        if let Some(corruption) = saved.store.value_files().unreadable().next()
+        if let Some(corruption) = saved.store.values().files().unreadable().next()
             && self.is_sole_member
         {
             return Err(RecoveryError::Corrupt(corruption.to_string()));
         }
-        values.on_loaded(saved.store.value_files());
+        values.on_loaded(saved.store.values().files());
         let mut rebuild = Rebuild::new(self.salt, saved, self.last.index, history);
         let mut save = |write| {
             if let Some(queue) = &queue {
@@ -152,9 +153,11 @@ fn spill(
     proceed: impl Fn() -> bool,
 ) -> io::Result<()> {
     static THROTTLE: Throttle = Throttle::new();
-    let fits = |store: &Store| store.checkpoint_bytes() < store.memory_limit().unwrap_or(u64::MAX);
+    let fits = |store: &Store| {
+        store.footprint().checkpoint_bytes() < store.memory_limit().unwrap_or(u64::MAX)
+    };
     while !(is_disk_full.get() && fits(store)) && proceed() {
-        is_disk_full.set(store.spill_values(files).is_err());
+        is_disk_full.set(store.values_mut().spill(files).is_err());
         if !is_disk_full.get() {
             break;
         }

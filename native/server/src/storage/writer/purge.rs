@@ -15,7 +15,7 @@ use crate::storage::datadir::DataDir;
 use crate::storage::name::{Name, hex, own_files};
 use raft_kv_core::id::{EntryId, Index};
 use raft_kv_core::replica::ValueInput;
-use raft_kv_core::store::values::FileSet;
+use raft_kv_core::values::FileSet;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write as _};
@@ -148,7 +148,7 @@ fn old_files(
 ) -> io::Result<BTreeSet<String>> {
     let is_old = |(name, stem): &(Name, String)| match *name {
         Name::Snapshot(id) => id != last,
-        Name::Values(number) => listed.files().all(|(it, _)| it != number),
+        Name::Values(number) => listed.iter().all(|(it, _)| it != number),
         // An old snapshot that is being deleted, or one that is being sent or received.
         Name::Temporary if stem.ends_with(".snap") => true,
         _ => {

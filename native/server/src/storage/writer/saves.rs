@@ -21,8 +21,8 @@ use crate::storage::pacing::Allowance;
 use crate::storage::values::ValueFiles;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::replica::ValueInput;
-use raft_kv_core::store::values::FileSet;
+use raft_kv_core::replica::{ValueInput, flush_values};
+use raft_kv_core::values::FileSet;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
 use std::fs;
@@ -132,7 +132,7 @@ impl Writer {
         let Saves { running, waiting, files, .. } = &mut self.saves;
         let is_due = |it: &mut (_, Instant)| running.is_none() && it.1 <= Instant::now();
         let Some((mut snapshot, _)) = waiting.take_if(is_due) else { return };
-        files.iter().for_each(|files| snapshot.store.adopt_files(files.clone()));
+        files.iter().for_each(|files| snapshot.store.values_mut().adopt_files(files.clone()));
         let (dir, allowance) = (self.dir.clone(), self.pacer.register(&snapshot.store));
         let (fsyncs, undo, values) = (self.fsyncs.clone(), self.undo.clone(), self.values.clone());
         let save = move || {
@@ -183,7 +183,7 @@ impl Writer {
                 self.make_space();
                 let snapshot = self.saves.waiting.take().map_or(failed, |(newer, _)| newer);
                 let free = DiskSpace::measure(self.dir.path()).map_or(0, |disk| disk.free);
-                let missing = snapshot.store.checkpoint_bytes().saturating_sub(free);
+                let missing = snapshot.store.footprint().checkpoint_bytes().saturating_sub(free);
                 let mut retry_at = Instant::now();
                 if !self.preallocator.is_deleting() && !self.preallocator.lend(missing) {
                     self.preallocator.end_loan();
@@ -242,9 +242,9 @@ fn prepare_checkpoint(
     let (path, mut snapshot) = (dir.snapshot(snapshot.meta.last), snapshot.clone());
     let free_bytes = free_and_total_bytes(dir.path()).map_or(u64::MAX, |(free, _)| free);
     let mut session = values.session(|bytes| allowance.advance(bytes));
-    let saved = snapshot.store.flush_values(&mut session, free_bytes);
+    let saved = flush_values(&mut snapshot.store, &mut session, free_bytes);
     saved.map_err(|_| Failure::new(dir.path(), session.take_failure()))?;
-    let files = snapshot.store.value_files().clone();
+    let files = snapshot.store.values().files().clone();
     let meta = snapshot.meta.clone();
     let written = dir.write_temporary(&path, |file| {
         let (mut encoder, mut offset) = (Encoder::local(snapshot, CHUNK_BYTES), 0);

@@ -1,0 +1,71 @@
+//! Finds the versions that refer to [large values](crate::values), for collection and for repair.
+
+use crate::api::Key;
+use crate::store::Store;
+use crate::store::budget::WorkBudget;
+use crate::store::version::{Position, Version};
+use crate::values::{Handle, LiveValues, Value, ValueReader};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+
+/// Names a value in the same way on all nodes: by a version that has it. Its number cannot do that,
+/// because it is local to a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ValueName {
+    pub(crate) key: Key,
+    pub(crate) position: Position,
+}
+
+/// A large value of this node, with its name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NamedValue {
+    pub(crate) name: ValueName,
+    pub(crate) handle: Handle,
+}
+
+impl Store {
+    /// The large values that any version refers to. Visits every version.
+    ///
+    /// Any other value is dead in every later state too, because only a put can reuse a value, and
+    /// only the current one of its key. A flush can therefore work on a clone of the store.
+    pub fn live_values(&self) -> LiveValues {
+        LiveValues::new(self.mvcc.versions().filter_map(Version::handle))
+    }
+
+    /// Names the live values that `is_selected` holds for, in the order of their numbers.
+    fn name_values(&self, is_selected: impl Fn(Handle) -> bool) -> Vec<NamedValue> {
+        let mut found: Vec<(Handle, &Version)> = Vec::new();
+        for version in self.mvcc.versions() {
+            let handle = version.handle().filter(|handle| is_selected(*handle));
+            found.extend(handle.map(|handle| (handle, version)));
+        }
+        // Of the versions that share a value, the other nodes keep the newest the longest.
+        found.sort_unstable_by_key(|(handle, version)| (handle.id, Reverse(version.position)));
+        found.dedup_by_key(|(handle, _)| handle.id);
+        let name = |(handle, version): (Handle, &Version)| {
+            let name = ValueName { key: version.key.clone(), position: version.position };
+            NamedValue { name, handle }
+        };
+        found.into_iter().map(name).collect()
+    }
+
+    /// The value with this name, if the store still has its version.
+    pub(crate) fn value_named(&self, ValueName { key, position }: &ValueName) -> Option<&Value> {
+        let version = if let Some(change) = self.mvcc.history().get(position) {
+            &change.new
+        } else {
+            let newest = self.mvcc.index().get(key)?;
+            let unlimited = &mut WorkBudget::new(usize::MAX);
+            self.mvcc.version_at(newest, position.next(), unlimited).ok()??
+        };
+        version.value.as_ref().filter(|_| version.position == *position && version.key == *key)
+    }
+}
+
+/// Reads every live value that belongs in `file`, and returns those that are lost. Blocks.
+pub(crate) fn lost_values(store: &Store, file: u64) -> Vec<NamedValue> {
+    let mut reader = ValueReader::default();
+    let mut named = store.name_values(|handle| store.values.files().is_in(handle, file));
+    named.retain(|value| store.values.is_lost(value.handle, &mut reader));
+    named
+}
