@@ -212,14 +212,14 @@ fn only_the_driver_owns_the_replica() {
 fn the_simulator_gives_the_core_every_kind_of_input_that_a_real_node_does() {
     let simulated = core_inputs_named_in("sim/src");
     let real = core_inputs_named_in("native/server/src");
-    assert!(real.contains("ValueInput::Saved"), "the search has found too little: {real:?}");
+    assert!(real.contains("StorageInput::Saved"), "the search has found too little: {real:?}");
     let missing: Vec<String> = real.difference(&simulated).cloned().collect();
     assert_none(&missing, "have the simulated driver give this input too, so that seeds test it");
 }
 
 /// The variants of the core's input enums that the code in `dir` names, such as `Input::Wake`.
 fn core_inputs_named_in(dir: &str) -> BTreeSet<String> {
-    let enums = ["Input", "ValueInput", "UndoInput", "Fetched"];
+    let enums = ["Input", "StorageInput", "UndoInput", "Fetched"];
     let mut names = BTreeSet::new();
     for line in code_lines(dir, |line| line.contains("::")) {
         for path in line.split(|character| !is_in_word(character) && character != ':') {

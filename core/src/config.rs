@@ -267,13 +267,15 @@ pub struct Limits {
     pub watch_work_max: usize,
     /// How much history the leader keeps before it proposes a compaction.
     pub history_retention: Retention,
-    /// The log on disk and the compacted history are each bounded by a fraction of the capacity,
-    /// but may always take this many bytes.
+    /// The log on disk, the compacted history, and what is logged while a clone of the store is
+    /// encoded are each bounded by a fraction of the capacity, but may always take this many bytes.
     pub backlog_bytes_min: u64,
     /// A leader paces puts as if the history had room for at least this many bytes.
     pub paced_bytes_min: u64,
     /// The least pause before each pass of the scrubber over the value files.
     pub scrub_pause_min: Duration,
+    /// The pause before a checkpoint is repeated that has failed on a full disk.
+    pub checkpoint_retry_pause: Duration,
     /// How values are divided between memory and files.
     pub values: ValueLimits,
 }
@@ -353,6 +355,7 @@ impl Default for Limits {
             backlog_bytes_min: 4 << 20,
             paced_bytes_min: 2 << 20,
             scrub_pause_min: Duration::from_secs(60),
+            checkpoint_retry_pause: Duration::from_secs(10),
             values: ValueLimits::default(),
         }
     }

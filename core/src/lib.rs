@@ -78,12 +78,12 @@
 //! 8. Act on the node's [`availability`](replica::Replica::availability).
 //! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
 //! 10. For an [undo history](store::undo), step `UndoInput::Opened` first, and execute the `undo`
-//!     tasks in order. Finish them before a local snapshot is logged.
+//!     tasks in order.
 //! 11. Run the [`fetches`](replica::Fetch) off the main loop. They read old entries and snapshots
 //!     for followers and archivers. Keep old segments of the log as
 //!     [`log_retention`](replica::Replica::log_retention) asks, and report where the log starts.
-//! 12. Store a local snapshot with [`Store::flush_values`](store::Store::flush_values), and report
-//!     the files or the failure with `Input::Values`. Act on
+//! 12. Execute the [`storage`](replica::storage::StorageTask) tasks, and
+//!     [report](replica::storage::StorageInput) each checkpoint and the space on the disk. Act on
 //!     [`needs_resync`](replica::Replica::needs_resync).
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn

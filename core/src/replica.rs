@@ -11,8 +11,8 @@
 
 // The wiring.
 mod apply;
+mod disk;
 mod duties;
-mod files;
 mod memory;
 mod requests;
 mod responses;
@@ -21,6 +21,7 @@ mod status;
 
 // The parts.
 mod admission;
+mod authentication;
 mod availability;
 mod calls;
 mod excerpt;
@@ -36,29 +37,23 @@ mod profile;
 mod queries;
 mod quota;
 mod renewals;
-mod repairs;
-mod scrubber;
 mod state;
 mod state_check;
+pub mod storage;
 mod ticks;
-mod undo;
-mod values;
 mod version;
 mod writes;
 
 #[cfg(test)]
 mod tests;
 
+pub use authentication::LoginSetup;
 pub use availability::Availability;
 pub use fetches::{Fetch, Fetched, LogRead};
-pub use jobs::{Job, JobResult};
+pub use jobs::{Job, JobKind, JobResult};
 pub use message::{Envelope, PeerBody};
-pub use quota::{DiskCapacity, QuotaMessage};
-pub use repairs::RepairMessage;
-pub use snapshots::flush_values;
+pub use quota::QuotaMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
-pub use undo::UndoInput;
-pub use values::ValueInput;
 
 use crate::api::{Caller, WatchRequest, WatchResponse, Write};
 use crate::config::Config;
@@ -69,6 +64,7 @@ use crate::raft::{
     self, Compacted, Durable, Event, Hint, Output, Profile, Raft, RestoreError, SnapshotMeta,
     SnapshotWrite, WriteBatch,
 };
+use crate::replica::authentication::Authentication;
 use crate::replica::availability::AvailabilityTracker;
 use crate::replica::calls::{Attempt, Calls};
 use crate::replica::fetches::Spools;
@@ -81,18 +77,15 @@ use crate::replica::pending::{Origin, Pending};
 use crate::replica::profile::Publisher;
 use crate::replica::queries::Queries;
 use crate::replica::quota::Quotas;
-use crate::replica::repairs::Repairs;
-use crate::replica::scrubber::Scrubber;
 use crate::replica::snapshots::Snapshots;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
+use crate::replica::storage::{CloneHolder, Storage, StorageInput, StorageTask, UndoInput};
 use crate::replica::ticks::Ticks;
-use crate::replica::undo::Undo;
-use crate::replica::values::ValueMemory;
 use crate::replica::version::Versions;
 use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
-use crate::store::undo::{UndoFailure, UndoTask};
+use crate::store::undo::UndoTask;
 use crate::store::watch::Watchers;
 use crate::store::{Accounts, Store, Unlimited};
 use crate::time::{Instant, UnixTime};
@@ -193,9 +186,6 @@ pub enum Input {
     /// The capacity of this incarnation of a node, in bytes. The driver reports the node's own at
     /// startup, and a peer's whenever it connects. Without any report, the store has no capacity.
     Capacity(NodeId, Incarnation, u64),
-    /// How much data this node's disk can hold. The driver reports it at startup, and whenever it
-    /// changes much. A leader sets no limits before it knows its own disk.
-    DiskCapacity(DiskCapacity),
     /// The quota in bytes that this node was given, if any. The smallest among the voters applies.
     Quota(Option<u64>),
     /// The highest cluster version that a node supports, reported like its capacity. Without any
@@ -203,10 +193,24 @@ pub enum Input {
     SupportedVersion(NodeId, u32),
     /// This node's name and client URLs, which it then has published in the configuration.
     Profile(Profile),
-    /// A report about the undo files.
-    Undo(UndoInput),
-    /// A report about the value files, or the cache.
-    Values(ValueInput),
+    /// What this node needs to turn authentication on. The driver reports it before a client's
+    /// request whenever the replica [needs a key](Replica::needs_token_key).
+    Login(LoginSetup),
+    /// A report about the disk, or the result of a task from [`Effects::storage`] or
+    /// [`Effects::undo`].
+    Storage(StorageInput),
+}
+
+impl From<StorageInput> for Input {
+    fn from(input: StorageInput) -> Self {
+        Self::Storage(input)
+    }
+}
+
+impl From<UndoInput> for Input {
+    fn from(input: UndoInput) -> Self {
+        Self::Storage(StorageInput::Undo(input))
+    }
 }
 
 /// Work for the driver. The fields can be handled independently of each other; see the [driver
@@ -229,8 +233,9 @@ pub struct Effects {
     /// Long computations. The driver runs each, on any thread and in any order, and reports its
     /// result with [`Input::JobDone`].
     pub jobs: Vec<Job>,
-    /// Work on the undo files, which the driver reports with [`Input::Undo`]. It must finish these
-    /// tasks before it logs a local snapshot of this `write` or of a later one.
+    /// Work on the checkpoints and the segments. The driver executes it before `write`.
+    pub storage: Vec<StorageTask>,
+    /// Work on the undo files, which the driver executes in order, beside all other work.
     pub undo: Vec<UndoTask>,
     /// Work on the disk for followers and archivers that lag behind.
     pub fetches: Vec<Fetch>,
@@ -269,10 +274,8 @@ pub struct Replica {
     quotas: Quotas,
     publisher: Publisher,
     garbage: Garbage,
-    undo: Undo,
-    values: ValueMemory,
-    scrubber: Scrubber,
-    repairs: Repairs,
+    storage: Storage,
+    authentication: Authentication,
     ticks: Ticks,
     snapshots: Snapshots,
     spools: Spools,
@@ -321,10 +324,8 @@ impl Replica {
             quotas: Quotas::default(),
             publisher: Publisher::default(),
             garbage: Garbage::default(),
-            undo: Undo::default(),
-            values: ValueMemory::default(),
-            scrubber: Scrubber::default(),
-            repairs: Repairs::default(),
+            storage: Storage::default(),
+            authentication: Authentication::default(),
             snapshots: Snapshots::default(),
             spools: Spools::default(),
             page_ends: PageEnds::default(),
@@ -365,14 +366,10 @@ impl Replica {
             }
             Input::Outpaced(node) => self.hint(Hint::Outpaced(node)),
             Input::Client { ticket, flow, caller, request } => {
-                let attempt = Attempt { ticket, flow, caller, request };
-                let attempt = self.calls.once(&self.state, attempt);
-                self.attempt(attempt);
+                self.accept(Attempt { ticket, flow, caller, request }, Calls::once);
             }
             Input::Call { ticket, flow, caller, request } => {
-                let attempt = Attempt { ticket, flow, caller, request };
-                let attempt = self.calls.start(&self.state, attempt);
-                self.attempt(attempt);
+                self.accept(Attempt { ticket, flow, caller, request }, Calls::start);
             }
             Input::Release(ticket) => self.release(ticket),
             Input::Room { holder: Holder::Reply(ticket), result } => {
@@ -384,7 +381,7 @@ impl Replica {
             Input::Persisted(seq) => self.state.raft.step(now, raft::Input::Persisted(seq)),
             Input::Wake => self.state.raft.step(now, raft::Input::Wake),
             Input::DiskFull(is_full) => self.hint(Hint::DiskFull(is_full)),
-            Input::Snapshot => self.snapshots.is_requested = true,
+            Input::Snapshot => self.storage.checkpoints.request(),
             Input::Watch { stream, flow, caller, request } => {
                 self.on_watch_request(stream, flow, caller, request);
             }
@@ -392,7 +389,7 @@ impl Replica {
             Input::SnapshotLoaded(snapshot) => {
                 self.load_snapshot(*snapshot);
                 if !self.state.raft.inspect().is_loading() {
-                    self.undo.on_applied(&self.state, &mut self.effects.undo);
+                    self.storage.undo.on_applied(&self.state);
                 }
             }
             Input::Fetched(fetched) => self.on_fetched(fetched),
@@ -400,19 +397,13 @@ impl Replica {
             Input::Capacity(node, incarnation, bytes) => {
                 self.quotas.record(&self.state, node, incarnation, bytes);
             }
-            Input::DiskCapacity(disk) => self.quotas.record_own_disk(&self.state, disk),
             Input::Quota(bytes) => self.quotas.set_own_quota(bytes),
             Input::SupportedVersion(node, version) => {
                 self.versions.record(&self.state, node, version);
             }
             Input::Profile(profile) => self.publisher.set(profile),
-            Input::Undo(input) => {
-                if let UndoInput::Failed(_, UndoFailure::CorruptValue(corruption)) = input {
-                    self.on_corruption(corruption);
-                }
-                self.undo.on_input(input, &mut self.effects.undo);
-            }
-            Input::Values(input) => self.on_value_input(input),
+            Input::Login(setup) => self.authentication.set(setup),
+            Input::Storage(input) => self.on_storage_input(input),
         }
     }
 
@@ -421,7 +412,7 @@ impl Replica {
     /// Follow it with [`Replica::effects`].
     pub fn urgent_effects(&mut self) -> Effects {
         self.take_output();
-        std::mem::take(&mut self.effects)
+        self.take_effects()
     }
 
     /// Like [`Replica::effects_within`] at the time of the last step, for a driver that has just
@@ -450,11 +441,13 @@ impl Replica {
         //    still answers the writes that it has committed.
         self.state.delivered = self.state.raft.take_committed().last();
         self.limit_unapplied();
+        let mut stall = None;
         if has_store {
-            self.effects.jobs.extend(self.state_checks.hash_if_at_target(&self.state));
-            self.apply();
+            self.hash_if_at_target();
+            stall = self.apply();
             self.limit_unapplied();
         }
+        self.storage.stalls.set_apply(&self.state, stall);
 
         // 2. End the attempts that are over, and then retry their calls. Both depend on the
         //    availability. This frees room in the window for step 4.
@@ -480,7 +473,9 @@ impl Replica {
         self.serve_watches(accounts);
         self.start_watch_loads();
         self.collect_garbage();
-        self.maintain_values();
+        self.shrink_cache();
+        self.poll_repairs();
+        self.storage.poll(&self.state);
         self.maybe_snapshot();
 
         // 4. Feed Raft. The node's own commands go first, so that no client delays the lease clock.
@@ -500,6 +495,11 @@ impl Replica {
         self.serve_queries(accounts);
         self.page_ends.release(|ticket| self.queries.contains(ticket));
         self.release_snapshot();
+        self.take_effects()
+    }
+
+    fn take_effects(&mut self) -> Effects {
+        self.storage.take_tasks(&mut self.effects.storage, &mut self.effects.undo);
         std::mem::take(&mut self.effects)
     }
 
@@ -513,6 +513,9 @@ impl Replica {
             || self.spools.has_work()
             || self.queries.has_work();
         if has_work && !self.state.raft.inspect().is_loading() && !self.is_diverged() {
+            return self.state.now;
+        }
+        if self.storage.has_ready_write() {
             return self.state.now;
         }
         let inquiry = self.inquiries.deadline(&self.state, &self.pending);
@@ -575,7 +578,14 @@ impl Replica {
 
     /// Converts Raft's output into effects.
     fn take_output(&mut self) {
-        let Some(output) = self.state.raft.output() else { return };
+        let new = self.state.raft.output().and_then(|output| self.on_output(output));
+        self.effects.write = self.storage.next_write(&self.state, new);
+        let is_held = self.storage.holds_writes();
+        self.storage.stalls.set_log(&self.state, is_held);
+    }
+
+    /// Adds all of `output` to the effects, except for its write, which it returns.
+    fn on_output(&mut self, output: Output) -> Option<DiskWrite> {
         let Output {
             messages,
             write,
@@ -590,39 +600,49 @@ impl Replica {
         } = output;
         self.state.delivered = committed.last();
         self.effects.fetches.extend(entries.into_iter().map(Fetch::from));
-        self.effects.fetches.extend(chunks.into_iter().filter_map(|it| self.spools.request(it)));
-        if let Some(write) = write {
-            let WriteBatch { seq, hard_state, received, snapshot: kind, first, entries, commit } =
-                write;
-            let mut write = DiskWrite {
-                seq,
-                hard_state,
-                received,
-                first,
-                entries,
-                commit,
-                ..DiskWrite::default()
-            };
-            match kind {
-                Some(SnapshotWrite::Taken(_)) => {
-                    write.snapshot = self.snapshots.latest.clone().map(Box::new);
-                }
-                Some(SnapshotWrite::Received(meta)) => write.installed = Some(Box::new(meta)),
-                None => {}
-            }
-            if let Some(snapshot) = &write.snapshot {
-                self.values.saving = Some(snapshot.meta.last.index);
-                self.undo.flush(&self.state, &mut self.effects.undo);
-            }
-            self.effects.write = Some(write);
-        }
+        self.effects
+            .fetches
+            .extend(chunks.into_iter().filter_map(|chunk| self.spools.request(chunk)));
         if load.is_some() {
             self.effects.load = self.state.raft.snapshot().cloned().map(Box::new);
         }
-        messages.into_iter().for_each(|it| self.send(it.to, PeerBody::Raft(it.message)));
+        for envelope in messages {
+            self.send(envelope.to, PeerBody::Raft(envelope.message));
+        }
         self.pending.confirm_reads(reads);
         self.effects.events.extend(events);
         self.effects.dropped.extend((!compacted.is_empty()).then_some(Dropped::Entries(compacted)));
+        write.map(|batch| self.disk_write(batch))
+    }
+
+    /// Completes Raft's write with the content of its snapshot, if it has one.
+    fn disk_write(&mut self, batch: WriteBatch) -> DiskWrite {
+        let WriteBatch { seq, hard_state, received, snapshot: kind, first, entries, commit } =
+            batch;
+        let mut snapshot = None;
+        let mut installed = None;
+        match (kind, &self.snapshots.latest) {
+            (Some(SnapshotWrite::Taken(_)), Some(latest))
+                if self.storage.begin_checkpoint(&self.state, latest) =>
+            {
+                // The retry of an older checkpoint may have been committed since this one was
+                // taken.
+                let mut latest = latest.clone();
+                latest.store.values_mut().adopt_files(self.state.store.values().files().clone());
+                snapshot = Some(Box::new(latest));
+            }
+            (Some(SnapshotWrite::Received(meta)), _) => installed = Some(Box::new(meta)),
+            _ => {}
+        }
+        DiskWrite { seq, hard_state, snapshot, received, installed, first, entries, commit }
+    }
+
+    /// Hands a job to the driver. Nothing else may, because its clone has to be registered.
+    fn start_job(&mut self, job: Job) {
+        if job.kind().holds_clone() {
+            self.storage.clones.register(CloneHolder::Job);
+        }
+        self.effects.jobs.push(job);
     }
 
     fn hint(&mut self, hint: Hint) {

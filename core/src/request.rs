@@ -7,7 +7,7 @@ mod waits;
 
 pub use excerpt::{EntryContent, EntrySummary, FollowerProgress, LogExcerpt};
 pub use size::ReplySize;
-pub use waits::{Wait, Waits};
+pub use waits::{Stall, Wait, Waits};
 
 use crate::api::{
     Alarm, AuthInfo, Backups, ChangePage, KeyHistory, LeaseInfo, LeaseList, LeasePage, LeaseUsage,

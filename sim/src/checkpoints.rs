@@ -1,42 +1,39 @@
-//! What a simulated driver remembers about its checkpoints and its purge.
+//! What a simulated driver remembers about its checkpoint, its purge and its clones of the store.
 
 use crate::queue::Key;
 use raft_kv_core::id::Index;
+use raft_kv_core::replica::storage::CloneHolder;
 use raft_kv_core::wal::Snapshot;
-use std::time::Duration;
 
-/// The checkpoints of a running node. One is in progress at a time, and only the newest waits.
+/// The state of a running node's storage tasks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Checkpoints {
     pub(crate) stage: Stage,
-    pub(crate) waiting: Option<Box<Snapshot>>,
-    pub(crate) purge: Option<Purge>,
-    /// The latest purge that the replica has been told is complete.
-    pub(crate) reported_purge: Index,
+    /// How many spare segments are lent to the checkpoint.
+    pub(crate) lent_spares: usize,
+    /// The latest purge for which a segment was started, and the number of that segment.
+    pub(crate) purge_segment: (Index, u64),
+    /// The purge that only waits for the segments before that one to be deleted.
+    pub(crate) finishing_purge: Option<Index>,
+    /// The clones of transfers and backups, each with how many more bytes the log may take at most.
+    pub(crate) credits: Vec<(CloneHolder, u64)>,
 }
 
-/// How far the checkpoint in progress has come.
+/// How far the current checkpoint has come.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Stage {
     #[default]
     Idle,
     /// Its files are being written, until the event with this key.
-    Writing(Box<Snapshot>, Key),
+    Preparing(Box<Snapshot>, Key),
+    /// The driver has reported it as prepared, or as failed, and waits for the replica's decision.
+    Prepared(Box<Snapshot>),
+    Failed(Box<Snapshot>),
     /// Its record is on its way into the log.
     Logging,
 }
 
-/// A purge that is not complete on this node.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Purge {
-    /// Its entry in the log.
-    pub(crate) index: Index,
-    /// How long the driver waits before it asks for the next checkpoint.
-    pub(crate) pause: Duration,
-}
-
 impl Checkpoints {
-    /// Whether no checkpoint is in progress. The driver then holds no clone of the store.
     pub(crate) fn is_idle(&self) -> bool {
         matches!(self.stage, Stage::Idle)
     }

@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod clients;
+mod clones;
 mod commands;
 mod counters;
 mod data_loss;
@@ -453,7 +454,7 @@ impl Sim {
                 Ok(())
             }
             Event::CheckpointWritten(id) => self.on_checkpoint_written(id),
-            Event::PollPurge(id, start) => self.poll_purge(id, start),
+            Event::CloneReport(id, start, input) => self.on_clone_report(id, start, *input),
             Event::Storage => self.on_storage_event(),
             Event::Fetched(id, start, fetch) => self.finish_fetch(id, start, *fetch),
             Event::Client(client) => self.poll_client(client),

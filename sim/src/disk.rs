@@ -78,8 +78,8 @@ pub(crate) enum Append {
     Write(Box<DiskWrite>),
     /// A checkpoint that was prepared in the background. Its files are stored, and then logged.
     Checkpoint(Box<Snapshot>),
-    /// The first record of a new segment, with which a purge begins.
-    NewSegment,
+    /// The first record of a new segment, with which the purge of this entry begins.
+    NewSegment(Index),
 }
 
 /// What one sync makes durable.
@@ -89,6 +89,8 @@ pub(crate) struct Batch {
     pub(crate) write: Option<WriteSeq>,
     /// The last entry of the background checkpoint, if the batch logs one.
     pub(crate) checkpoint: Option<EntryId>,
+    /// The latest purge for which the batch starts a segment, and the number of that.
+    pub(crate) new_segment: Option<(Index, u64)>,
 }
 
 /// The result of reading a data directory without modifying it.
@@ -251,6 +253,17 @@ impl Disk {
         self.unsynced.push(Op::StoreSnapshot(snapshot));
     }
 
+    /// The first segment that recovery needs.
+    pub(crate) fn first_live_segment(&self) -> u64 {
+        let oldest = self.synced.segments.keys().next().copied();
+        self.retiring.map(|(segment, _)| segment).or(oldest).unwrap_or_default()
+    }
+
+    /// Whether a retired segment with a lower number than `segment` is still kept.
+    pub(crate) fn has_retired_before(&self, segment: u64) -> bool {
+        self.synced.retired.keys().next().is_some_and(|oldest| *oldest < segment)
+    }
+
     /// The latest purge that this directory records as complete.
     pub(crate) fn purged(&self) -> Index {
         self.synced.purged
@@ -304,7 +317,7 @@ impl Disk {
         let listed = snapshot.as_ref().map(|it| it.store.values().files().clone());
         self.synced.values.on_stored(&listed.unwrap_or_default());
         sometimes.hit_if(self.synced.values.retire(), Point::ValueFileUnreferenced);
-        (self.synced.saved, self.synced.unreported) = (None, None);
+        self.synced.unreported = None;
         let is_haunted = self.has_stale_record(tail);
         self.interrupted.clear();
         self.synced.received.clear();
@@ -357,7 +370,14 @@ impl Disk {
                     self.unsynced.push(Op::StoreSnapshot(snapshot));
                     self.unsynced.extend(ops);
                 }
-                Append::NewSegment => self.unsynced.extend(wal.append_new_segment()),
+                Append::NewSegment(purge) => {
+                    let ops = wal.append_new_segment();
+                    let Some(Op::OpenSegment { number, .. }) = ops.first() else {
+                        unreachable!("a segment is opened before it is written to")
+                    };
+                    batch.new_segment = Some((purge, *number));
+                    self.unsynced.extend(ops);
+                }
             }
         }
         true
@@ -381,7 +401,8 @@ impl Disk {
         self.wal.as_mut().expect("only a running node syncs").on_synced();
     }
 
-    fn retire(&mut self, sometimes: &mut Sometimes) {
+    /// Retires the files that the latest synced checkpoint has made obsolete.
+    pub(crate) fn retire(&mut self, sometimes: &mut Sometimes) {
         if let Some((segment, snapshot)) = self.retiring.take() {
             self.synced.execute(Op::Retire { segment, snapshot });
             self.recycle(sometimes);

@@ -8,7 +8,7 @@ mod access;
 mod keys;
 mod owners;
 mod past;
-mod sessions;
+pub(crate) mod sessions;
 pub(crate) mod validity;
 
 pub(crate) use keys::contains;

@@ -50,8 +50,8 @@ pub struct Node {
     pub(crate) peer_processes: BTreeMap<NodeId, Process>,
     /// The disk has no free space for new commands.
     pub(crate) disk_is_full: bool,
-    /// How many eighths of its disk other programs have taken.
-    pub(crate) disk_eighths_taken: u64,
+    /// How many eighths of its disk other programs have taken, once that has changed.
+    pub(crate) disk_eighths_taken: Option<u64>,
     /// The node has replaced a lost one, on a machine that is too small for the cluster.
     pub(crate) is_undersized: bool,
     /// The node is short of memory, and has been told to empty its cache.
@@ -98,8 +98,7 @@ impl Node {
             stale_response_term: Term::default(),
             peer_processes: BTreeMap::new(),
             disk_is_full: false,
-            // Some disks are short from the start, so that the limit depends on the quorum.
-            disk_eighths_taken: id.0 % 2,
+            disk_eighths_taken: None,
             is_undersized: false,
             is_short_of_memory: false,
             abandoned: false,
@@ -218,8 +217,7 @@ impl Node {
                 Input::Persisted(_)
                     | Input::DiskFull(_)
                     | Input::JobDone(_)
-                    | Input::Undo(_)
-                    | Input::Values(_)
+                    | Input::Storage(_)
                     | Input::Fetched(_)
                     | Input::Release(_)
                     | Input::Room { .. }

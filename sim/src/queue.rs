@@ -6,6 +6,7 @@ use crate::network::Flight;
 use crate::sometimes::Point;
 use raft_kv_core::fair::Share;
 use raft_kv_core::id::{NodeId, Ticket};
+use raft_kv_core::replica::storage::StorageInput;
 use raft_kv_core::replica::{Fetch, Job};
 use raft_kv_core::time::Instant;
 
@@ -28,8 +29,9 @@ pub(crate) enum Event {
     Loaded(NodeId),
     /// A node's background checkpoint has written its files, or has failed.
     CheckpointWritten(NodeId),
-    /// A node's driver looks after a purge, in the start with this number.
-    PollPurge(NodeId, u64),
+    /// A transfer or a backup reports on its clone, which a node made in its start with this
+    /// number.
+    CloneReport(NodeId, u64, Box<StorageInput>),
     /// The next of the seed's storage events happens.
     Storage,
     /// A job finishes that a node began in its start with this number.

@@ -1,17 +1,26 @@
 //! A simulated node's undo files, in the real format, and their faults.
 
+use crate::options::ROOMY_BYTES;
 use crate::random::{Purpose, Random, mix};
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::blocks::NoSpace;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Incarnation, Index, Revision};
-use raft_kv_core::replica::UndoInput;
+use raft_kv_core::replica::storage::DiskSpace;
+use raft_kv_core::replica::storage::{StorageInput, UndoInput, Volume};
 use raft_kv_core::store::undo::UndoFailure;
 use raft_kv_core::store::undo::{
     MemoryDirectory, Removal, UndoHistory, UndoSettings, UndoTask, UndoWrite,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
+
+/// The length of a segment in a node's measurements of its disk. It is tiny, so that the rules
+/// which divide the disk suit the simulator's small limits.
+pub(crate) const MEASURED_SEGMENT_BYTES: u64 = 64;
+
+/// The space on a disk that is not short of it.
+const ROOMY_DISK_BYTES: u64 = 1 << 50;
 
 /// The undo files of one incarnation, and the tasks that its driver has yet to execute.
 #[derive(Clone, Debug)]
@@ -26,6 +35,12 @@ pub(crate) struct UndoDisk {
     fault_ppm: u32,
     /// Whether the retention and the space are so short that the node may drop any history.
     is_short: bool,
+    /// If other programs have taken a part of the disk, how much data it can still hold.
+    pub(crate) available_bytes: Option<u64>,
+    /// The least space that any measurement has left for the files.
+    room_bytes: u64,
+    /// Whether they have ever needed more.
+    has_outgrown_room: bool,
     /// Whether the disk has no space for another file.
     pub(crate) is_full: bool,
     /// The files that were removed since the directory was last synced.
@@ -63,6 +78,9 @@ impl UndoDisk {
             is_on: false,
             fault_ppm: random.pick(&[0, 0, 20_000, 80_000]),
             is_short,
+            available_bytes: None,
+            room_bytes: u64::MAX,
+            has_outgrown_room: false,
             is_full: false,
             removed: Vec::new(),
             corrupt: BTreeSet::new(),
@@ -98,8 +116,9 @@ impl UndoDisk {
     }
 
     /// Executes a task, and returns the reports for the replica.
-    pub(crate) fn execute(&mut self, task: UndoTask, points: &mut Sometimes) -> Vec<UndoInput> {
+    pub(crate) fn execute(&mut self, task: UndoTask, points: &mut Sometimes) -> Vec<StorageInput> {
         match task {
+            UndoTask::Barrier(last) => vec![StorageInput::Undo(UndoInput::BarrierPassed(last))],
             UndoTask::Remove(last, reason) => {
                 points.hit(match reason {
                     Removal::Merged => Point::UndoMerged,
@@ -113,15 +132,45 @@ impl UndoDisk {
                 Vec::new()
             }
             UndoTask::Write(write) => {
-                let mut inputs = vec![self.write(*write)];
+                let mut inputs = vec![StorageInput::Undo(self.write(*write))];
+                self.note_usage();
                 self.maybe_corrupt(self.fault_ppm);
                 if self.is_short {
-                    let available_bytes = self.random.pick(&[20 << 10, 1 << 30, 1 << 30]);
-                    inputs.push(UndoInput::Space { disk_bytes: 40 << 10, available_bytes });
+                    inputs.push(self.measure());
                 }
                 inputs
             }
         }
+    }
+
+    /// Measures the whole disk, as a real node does several times a second.
+    pub(crate) fn measure(&mut self) -> StorageInput {
+        // A disk holds a quarter of what four segments leave.
+        let holding = |bytes: u64| 4 * (bytes + MEASURED_SEGMENT_BYTES);
+        let usable_bytes = self.available_bytes.map_or(ROOMY_DISK_BYTES, holding);
+        let mut data = Volume { total_bytes: ROOMY_DISK_BYTES, free_bytes: usable_bytes };
+        if self.is_short {
+            let free_bytes = self.random.pick(&[20 << 10, 1 << 30, 1 << 30]).min(usable_bytes);
+            data = Volume { total_bytes: 40 << 10, free_bytes };
+        }
+        let room_bytes = (data.free_bytes - MEASURED_SEGMENT_BYTES) / 2;
+        self.room_bytes = self.room_bytes.min(room_bytes);
+        self.note_usage();
+        let own_bytes = usable_bytes - data.free_bytes;
+        StorageInput::Space(DiskSpace {
+            data,
+            log: Volume { total_bytes: ROOMY_DISK_BYTES, free_bytes: ROOMY_DISK_BYTES },
+            own_bytes_min: own_bytes,
+            own_bytes_max: own_bytes,
+            undo_bytes: 0,
+            retired_bytes: 0,
+            segment_bytes: MEASURED_SEGMENT_BYTES,
+        })
+    }
+
+    fn note_usage(&mut self) {
+        let bytes: usize = self.files.values().map(|file| file.len()).sum();
+        self.has_outgrown_room |= bytes as u64 > self.room_bytes;
     }
 
     fn write(&mut self, write: UndoWrite) -> UndoInput {
@@ -134,7 +183,9 @@ impl UndoDisk {
         let file = match result {
             Ok(file) => file,
             Err(failure) => {
-                if self.is_full || matches!(failure, UndoFailure::CorruptValue(_)) {
+                // A file that is too large ends early, so its real length is unknown.
+                let is_cramped = self.room_bytes < ROOMY_BYTES;
+                if self.is_full || is_cramped || matches!(failure, UndoFailure::CorruptValue(_)) {
                     self.excuse(last);
                 }
                 return UndoInput::Failed(last, failure);
@@ -201,6 +252,7 @@ impl UndoDisk {
 
     /// The revision to which the node must reach back, unless it may drop any history.
     pub(crate) fn required(&self) -> Option<Revision> {
-        (self.is_on && !self.is_short).then_some(self.excused.max(Revision(1)))
+        let may_drop_any = self.is_short || self.has_outgrown_room;
+        (self.is_on && !may_drop_any).then_some(self.excused.max(Revision(1)))
     }
 }

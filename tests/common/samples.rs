@@ -20,9 +20,8 @@ use raft_kv_core::raft::{
     AppendResult, Body, Change, Configuration, DiskHealth, Entry, Event, Goal, Member, Message,
     NotReady, Payload, Profile, RoleName, SnapshotMeta, StepDownReason, VoteRejection,
 };
-use raft_kv_core::replica::{
-    DiskCapacity, PeerBody, QuotaMessage, StateCheckId, StateCheckMessage,
-};
+use raft_kv_core::replica::storage::DiskCapacity;
+use raft_kv_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
 use raft_kv_core::request::{
     Applied, Changed, Consistency, EntryContent, EntrySummary, FollowerProgress, FollowerStatus,
     LogExcerpt, Reply, Request, Resources, Response, StateCheckResult, StateCheckStatus, Status,

@@ -9,7 +9,7 @@ use parts::{Version, change_part, first_part, key_part, lease_part, session_part
 use raft_kv_core::api::{Caller, Command, Condition, Op, Put, Session, Settings, Write};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use raft_kv_core::replica::flush_values;
+use raft_kv_core::replica::storage::flush_values;
 use raft_kv_core::store::Store;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::values::MemoryValues;

@@ -37,7 +37,7 @@ fn no_failed_operation_loses_a_file_that_a_checkpoint_needs() {
     // After a failed fsync of the directory, it is unknown which snapshot a name leads to.
     let is_sampled = |fault: &Fault| {
         let Operation { thread, call, file } = &fault.operation;
-        let is_checkpoint = thread == "snapshot" || thread == "disk";
+        let is_checkpoint = thread == "checkpoint" || thread == "disk";
         is_checkpoint && *call == Call::Sync && file == "member" && fault.errno == libc::EIO
     };
     sweep_faults(is_sampled, |disk| {

@@ -9,7 +9,7 @@ use crate::cluster::{DurableState, apply};
 use crate::directory::{Directory, FileId, Name, SALT, Step};
 use crate::tape::Tape;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::replica::flush_values;
+use raft_kv_core::replica::storage::flush_values;
 use raft_kv_core::values::{FileSet, MemoryValues};
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{DiskWrite, Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal};

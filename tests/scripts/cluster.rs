@@ -278,6 +278,7 @@ impl Cluster {
                 reply,
                 watch,
                 jobs,
+                storage: _,
                 undo: _,
                 fetches,
                 events,

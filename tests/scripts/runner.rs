@@ -8,7 +8,8 @@ use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
 use raft_kv_core::raft::{Entry, HardState, Payload, Profile};
-use raft_kv_core::replica::{DiskCapacity, Envelope, Input, Replica};
+use raft_kv_core::replica::storage::DiskCapacity;
+use raft_kv_core::replica::{Envelope, Input, Replica};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::DiskWrite;
 use std::fmt::Write as _;
@@ -117,7 +118,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let size = args.named("size")?.unwrap_or(bytes);
                 let available = args.named("disk")?.unwrap_or(size);
                 let disk = DiskCapacity { size, available };
-                cluster.replica(id)?.step(now, Input::DiskCapacity(disk));
+                cluster.replica(id)?.step(now, StorageInput::Capacity(disk).into());
             }
             "supports" => {
                 cluster.set_supported_version(args.node()?, parse(args.word("a version")?)?);

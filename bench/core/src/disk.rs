@@ -3,7 +3,8 @@
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::config::Config;
 use raft_kv_core::id::{ClusterId, Revision};
-use raft_kv_core::replica::{Input, UndoInput, ValueInput, flush_values};
+use raft_kv_core::replica::Input;
+use raft_kv_core::replica::storage::{StorageInput, UndoInput, flush_values};
 use raft_kv_core::store::undo::{UndoDirectory, UndoTask};
 use raft_kv_core::values::{SharedFile, ValueDirectory};
 use raft_kv_core::wal::snapshot::Encoder;
@@ -79,7 +80,7 @@ impl Disk {
         self.append_to_log(ops);
         report(Input::Persisted(write.seq));
         if let Some(snapshot) = snapshot {
-            report(Input::Values(self.write_checkpoint(*snapshot)));
+            report(Input::Storage(self.write_checkpoint(*snapshot)));
         }
     }
 
@@ -95,8 +96,9 @@ impl Disk {
                 let written = written.expect("the disk has space, and no file is corrupt");
                 self.undo_files.insert(written.last(), self.new_file(content));
                 self.traffic.get().undo_files += 1;
-                Some(Input::Undo(UndoInput::Written(Box::new(written))))
+                Some(Input::from(UndoInput::Written(Box::new(written))))
             }
+            UndoTask::Barrier(last) => Some(UndoInput::BarrierPassed(last).into()),
             UndoTask::Remove(last, _) => {
                 self.undo_files.remove(&last);
                 None
@@ -119,11 +121,10 @@ impl Disk {
         self.wal.on_synced();
     }
 
-    fn write_checkpoint(&mut self, mut snapshot: Snapshot) -> ValueInput {
+    fn write_checkpoint(&mut self, mut snapshot: Snapshot) -> StorageInput {
         flush_values(&mut snapshot.store, self, u64::MAX).expect("the disk has space");
         let files = snapshot.store.values().files().clone();
         let meta = snapshot.meta.clone();
-        let last = meta.last.index;
 
         let mut encoder = Encoder::local(snapshot, CHUNK_BYTES);
         let mut length = 0;
@@ -140,7 +141,7 @@ impl Disk {
 
         let ops = self.wal.append_stored_snapshot(meta);
         self.append_to_log(ops);
-        ValueInput::Saved { last, files }
+        StorageInput::CheckpointCommitted { files, first_segment: 0 }
     }
 
     fn new_file(&self, content: Vec<u8>) -> Arc<File> {

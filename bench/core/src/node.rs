@@ -5,11 +5,14 @@ use raft_kv_core::api::{CLUSTER_VERSION_MAX, WatchResponse};
 use raft_kv_core::config::{Limits, ValueLimits};
 use raft_kv_core::id::{Index, NodeId, Ticket};
 use raft_kv_core::raft::Durable;
-use raft_kv_core::replica::{DiskCapacity, Effects, Envelope, Input, Replica, UndoInput};
+use raft_kv_core::replica::storage::space::DiskSpace;
+use raft_kv_core::replica::storage::{DiskCapacity, StorageInput, UndoInput, Volume};
+use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
 use raft_kv_core::request::Response;
 use raft_kv_core::store::Unlimited;
 use raft_kv_core::store::undo::{UndoHistory, UndoSettings};
 use raft_kv_core::time::Instant;
+use raft_kv_core::wal::SEGMENT_BYTES;
 use raft_kv_testbed::{config, member};
 use std::time::Duration;
 
@@ -99,10 +102,19 @@ impl Node {
             replica.step(now, Input::Capacity(node, incarnation, scale.of(MEMORY_LIMIT_BYTES)));
         }
         let capacity = DiskCapacity { size: DISK_LIMIT_BYTES, available: DISK_LIMIT_BYTES };
-        replica.step(now, Input::DiskCapacity(capacity));
-        replica.step(now, Input::Undo(UndoInput::Opened(Box::new(history))));
-        let space = UndoInput::Space { disk_bytes: DISK_BYTES, available_bytes: DISK_BYTES };
-        replica.step(now, Input::Undo(space));
+        replica.step(now, StorageInput::Capacity(capacity).into());
+        replica.step(now, Input::from(UndoInput::Opened(Box::new(history))));
+        let volume = Volume { total_bytes: DISK_BYTES, free_bytes: DISK_BYTES };
+        let space = DiskSpace {
+            data: volume,
+            log: volume,
+            own_bytes_min: 0,
+            own_bytes_max: 0,
+            undo_bytes: 0,
+            retired_bytes: 0,
+            segment_bytes: SEGMENT_BYTES,
+        };
+        replica.step(now, StorageInput::Space(space).into());
         Self { replica, disk }
     }
 
@@ -114,10 +126,22 @@ impl Node {
             replica.step(now, Input::Wake);
         }
         // Every field is named, so that a new kind of work cannot escape the counts.
-        let Effects { write, load, send, reply, watch, jobs, undo, fetches, events, dropped } =
-            replica.effects_within(now, &mut Unlimited);
+        let Effects {
+            write,
+            load,
+            send,
+            reply,
+            watch,
+            jobs,
+            storage,
+            undo,
+            fetches,
+            events,
+            dropped,
+        } = replica.effects_within(now, &mut Unlimited);
         drop((events, dropped));
         assert!(load.is_none() && fetches.is_empty(), "no follower falls behind");
+        assert!(storage.is_empty(), "checkpoints are committed at once, and nothing is purged");
         let has_results = write.is_some() || !jobs.is_empty() || !undo.is_empty();
         for job in jobs {
             replica.step(now, Input::JobDone(job.run(disk)));

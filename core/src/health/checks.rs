@@ -272,7 +272,8 @@ fn quota(state: &ClusterState) -> Finding {
     }
 }
 
-/// Whether writes have recently waited so long that a node has refused them, and why.
+/// Whether writes have recently waited so long that a node has refused them, or has stalled
+/// for as long, and why.
 fn writes(state: &ClusterState) -> Finding {
     let problems = state.statuses().filter_map(|Status { node, waits, .. }| {
         // The finding about a faulty member names the cause of slow commits better.
@@ -280,6 +281,11 @@ fn writes(state: &ClusterState) -> Finding {
         let reason = waits.refused_for.filter(|it| *it != Wait::Congestion || !has_fault)?;
         let (cause, advice) = reason.explain();
         let found = format!("node {node} has refused writes in the last minute, because {cause}");
+        Some(Level::Warn.because("Writes wait too long", found, advice))
+    });
+    let stalls = state.statuses().filter_map(|Status { node, waits, .. }| {
+        let (cause, advice) = waits.stalled_for?.explain();
+        let found = format!("node {node} has stalled in the last minute, waiting for {cause}");
         Some(Level::Warn.because("Writes wait too long", found, advice))
     });
     let total = |reason: Wait| {
@@ -294,7 +300,8 @@ fn writes(state: &ClusterState) -> Finding {
             ),
             None => "no write has had to wait".to_owned(),
         };
-    worst(problems, &summary)
+    // A stall is the cause of the refusals that it comes with.
+    worst(stalls.chain(problems), &summary)
 }
 
 /// Whether a node has a corrupt value file.

@@ -6,20 +6,24 @@ use crate::id::{EntryId, Index};
 use crate::raft::{LogSize, Payload};
 use crate::replica::jobs::{Answer, Done, Job, JobResult};
 use crate::replica::pending::PendingCount;
+use crate::replica::storage::CloneHolder;
 use crate::replica::{PeerBody, Replica};
-use crate::request::{Applied, Reply};
+use crate::request::{Applied, Reply, Stall};
 use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 
 impl Replica {
-    /// Applies a bounded number of committed entries, so that heartbeats are not delayed.
-    pub(super) fn apply(&mut self) {
+    /// Applies a bounded number of committed entries, so that heartbeats are not delayed. Returns
+    /// what holds up the next one, if it has to wait for the storage.
+    pub(super) fn apply(&mut self) -> Option<Stall> {
         for count in 0..self.state.config.limits.apply_entries_max {
-            if !self.can_apply()
+            if !self.has_entry_to_apply()
                 || self.state.applied.index >= self.state.delivered
                 || self.work.is_exhausted(&self.state.config.limits)
-                || self.must_collect()
             {
-                return;
+                break;
+            }
+            if let Some(stall) = self.storage.stall_of_apply(&self.state) {
+                return Some(stall);
             }
             let index = self.state.applied.index.next();
             if count % Store::PREFETCH_BATCH == 0 {
@@ -43,19 +47,14 @@ impl Replica {
             if self.work.run(&self.state.config.limits, charge).is_ok() {
                 let result = self.state.store.apply(index, time, &command);
                 self.on_applied(id, command, result);
-            } else if self.garbage.bars_clones
-                && !self.queries.has_jobs()
-                && !self.repairs.has_job()
-                && !self.undo.is_writing()
-                && !self.state_checks.is_hashing()
-            {
-                // The defragmentation can run now, and goes first.
-                return;
+            } else if self.storage.clones.yields_to_defragmentation() {
+                return Some(Stall::Defragmentation);
             } else {
                 self.state.applying = Some(id);
-                self.effects.jobs.push(Job::apply(self.state.store.clone(), id, time, command));
+                self.start_job(Job::apply(self.state.store.clone(), id, time, command));
             }
         }
+        None
     }
 
     /// Prefetches the keys of a batch of committed entries.
@@ -77,22 +76,38 @@ impl Replica {
         self.state.applied = id;
         let size = LogSize::of(self.state.raft.log().entry(id.index));
         self.snapshots.on_applied(size);
-        self.undo.on_applied(&self.state, &mut self.effects.undo);
+        self.storage.checkpoints.on_applied(size);
+        self.storage.undo.on_applied(&self.state);
         self.page_ends.on_applied(&self.state, size);
-        self.effects.jobs.extend(self.state_checks.hash_if_at_target(&self.state));
+        self.hash_if_at_target();
     }
 
-    /// Whether there is a committed entry that this node can apply, and no job is applying it.
-    pub(super) fn can_apply(&self) -> bool {
+    /// Starts to hash the store, if a state check is waiting for the entry that was applied last.
+    pub(super) fn hash_if_at_target(&mut self) {
+        if let Some(job) = self.state_checks.hash_if_at_target(&self.state) {
+            self.start_job(job);
+        }
+    }
+
+    /// Whether there is a committed entry that this node knows how to apply, and no job is applying
+    /// it.
+    fn has_entry_to_apply(&self) -> bool {
         self.state.applied.index < self.state.raft.commit_index()
             && self.state.applying.is_none()
             && !self.is_outdated()
-            && !self.undo.is_overdue(&self.state)
-            && !self.values.is_full(&self.state)
-            && self.repairs.blocks_apply.is_none()
     }
 
-    pub(super) fn on_job_done(&mut self, JobResult(done): JobResult) {
+    /// Whether the node can apply an entry without any further input. It collects garbage by
+    /// itself.
+    pub(super) fn can_apply(&self) -> bool {
+        self.has_entry_to_apply()
+            && self.storage.stall_of_apply(&self.state).is_none_or(|stall| stall == Stall::Garbage)
+    }
+
+    pub(super) fn on_job_done(&mut self, JobResult { kind, done }: JobResult) {
+        if kind.holds_clone() {
+            self.storage.clones.release(CloneHolder::Job);
+        }
         match *done {
             Done::Applied { id, command, result, mut store } => {
                 // A leader's snapshot may have overtaken the job.
@@ -121,17 +136,17 @@ impl Replica {
                 answers.into_iter().for_each(|answer| self.on_answer(answer));
             }
             Done::WatchValuesLoaded { load, misses, corruption } => {
-                self.values.misses += misses;
+                self.storage.count_misses(misses);
                 self.watchers.on_loaded(load, &self.state.store, &mut self.effects.watch);
                 corruption.into_iter().for_each(|corruption| self.on_corruption(corruption));
             }
             Done::Scrubbed(corruption) => {
-                self.scrubber.on_done(&self.state);
+                self.storage.scrubber.on_done(&self.state);
                 corruption.into_iter().for_each(|corruption| self.on_corruption(corruption));
             }
             Done::Scanned { origin, file, lost } => self.on_scanned(origin, file, lost),
             Done::Copied { to, message, corruption } => {
-                self.repairs.is_answering = false;
+                self.storage.donor.on_answered();
                 self.send(to, PeerBody::Repair(message));
                 corruption.into_iter().for_each(|corruption| self.on_corruption(corruption));
             }
@@ -139,9 +154,9 @@ impl Replica {
     }
 
     fn on_answer(&mut self, Answer { ticket, result, work, misses }: Answer) {
-        self.values.misses += misses;
+        self.storage.count_misses(misses);
         match result {
-            Err(ReadError::CorruptUndo(last)) => self.undo.on_corrupt(last, &mut self.effects.undo),
+            Err(ReadError::CorruptUndo(last)) => self.storage.undo.on_corrupt(last),
             Err(ReadError::CorruptValue(corruption)) => self.on_corruption(corruption),
             _ => {}
         }

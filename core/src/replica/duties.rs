@@ -1,6 +1,7 @@
 //! Carries out what the parts decide when no client has asked for anything.
 
 use crate::raft::Hint;
+use crate::replica::jobs::Job;
 use crate::replica::state::State;
 use crate::replica::state_check::{Action, StateCheckMessage, StateChecks};
 use crate::replica::{Availability, PeerBody, Replica};
@@ -22,6 +23,13 @@ impl Replica {
         self.watchers.dispatch(store, &config.limits, accounts, &mut self.effects.watch);
         if self.watchers.len() > 0 && self.maintenance.poll_subscription(&self.state) {
             self.send_to_leader(PeerBody::Subscribe);
+        }
+    }
+
+    /// Starts the jobs that read the cold values of watch responses.
+    pub(super) fn start_watch_loads(&mut self) {
+        while let Some(load) = self.watchers.start_load(self.state.config.limits.query_jobs_max) {
+            self.start_job(Job::watch_load(load));
         }
     }
 
@@ -73,7 +81,7 @@ impl Replica {
                         self.send(to, PeerBody::StateCheck(message));
                     }
                 }
-                Action::Hash(job) => self.effects.jobs.push(job),
+                Action::Hash(job) => self.start_job(job),
                 Action::Report(event) => self.effects.events.push(event),
                 Action::Stop(index) => self.hint(Hint::Diverged(index)),
             }

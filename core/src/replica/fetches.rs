@@ -8,21 +8,16 @@ use crate::bytes::Bytes;
 use crate::id::{EntryId, Index, NodeId};
 use crate::raft::{ChunkRequest, EntriesRequest, Entry};
 use crate::replica::state::State;
-use crate::wal::{LogRange, LogRetention, Snapshot};
+use crate::wal::{LogRange, Snapshot};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Retired segments may take this many times the size of the store, and at least these bytes. A
-/// follower that is further behind is better off with a snapshot. One that is faster than the
-/// writes falls behind by less than the store while it receives a snapshot.
-const RETAINED_STORES: u64 = 2;
-const RETAINED_BYTES_MIN: u64 = 256 << 20;
 
 /// A task for the driver. Those that concern one snapshot must be handled in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fetch {
     /// Reads entries from the log on disk. [`Fetched::Entries`] must follow in any case.
     Entries(LogRead),
-    /// Encodes this snapshot into a temporary file, and drops it.
+    /// Encodes this snapshot into a temporary file. The driver reports its progress, and that it
+    /// has [dropped](super::storage::StorageInput::CloneReleased) the snapshot.
     Spool(Box<Snapshot>),
     /// Reads up to [`snapshot_chunk_bytes`](crate::config::Limits::snapshot_chunk_bytes) of such a
     /// file, for [`Fetched::Chunk`]. A request that gets no answer is repeated.
@@ -116,26 +111,5 @@ impl Spools {
         let is_unused =
             |file: &EntryId| !state.raft.inspect().sent_snapshots().any(|it| it == *file);
         self.files.extract_if(.., is_unused).map(Fetch::Discard)
-    }
-}
-
-/// Which retired segments the members and the archiver need.
-pub(super) fn retention(state: &State) -> LogRetention {
-    let State { raft, store, config, .. } = state;
-    let bytes_max = (store.footprint().data_bytes() as u64)
-        .saturating_mul(RETAINED_STORES)
-        .max(RETAINED_BYTES_MIN);
-    if raft.inspect().is_loading() || state.applied.index < state.restored_commit {
-        // The store does not tell yet whether there is an archiver.
-        return LogRetention { after: Index(0), bytes_max };
-    }
-    let archived = store.backups().continuous.map(|record| record.index);
-    match archived.filter(|index| *index >= raft.log().start().index) {
-        // No snapshot can fill a gap in an archive, so an archiver may lag further.
-        Some(archived) => LogRetention {
-            after: raft.needed_after().min(archived),
-            bytes_max: bytes_max.max(super::snapshots::log_bytes_max(store, &config.limits) as u64),
-        },
-        None => LogRetention { after: raft.needed_after(), bytes_max },
     }
 }

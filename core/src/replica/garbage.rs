@@ -30,12 +30,6 @@ pub(super) struct Garbage {
     early_evictions: u64,
     /// The time of the latest of those, and how far back the history then reached.
     early_eviction: Option<(Instant, Duration)>,
-    /// Set when a collection finishes, until the node has considered taking a snapshot.
-    pub(super) has_collected: bool,
-    /// Set while jobs and snapshot transfers wait for the store to be defragmented.
-    pub(super) bars_clones: bool,
-    /// The store's [freed bytes](crate::store::Store::freed_bytes) when it last had no clone.
-    pub(super) freed_before_clones: i64,
 }
 
 impl Garbage {

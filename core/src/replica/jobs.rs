@@ -13,7 +13,7 @@ use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{EntryId, Index, NodeId, Ticket};
-use crate::replica::repairs::{RepairMessage, Request};
+use crate::replica::storage::{RepairMessage, Request};
 use crate::request::Reply;
 use crate::store::references::{NamedValue, lost_values};
 use crate::store::undo::{UndoDirectory, UndoHistory, UndoSource};
@@ -50,6 +50,34 @@ impl Work {
 /// A computation for the driver to [run](Job::run) off the main loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job(Box<Task>);
+
+/// What a [`Job`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobKind {
+    /// Applies a command that is large, or that compares a cold value.
+    Apply,
+    /// Builds a large result.
+    Query,
+    /// Builds small results that need cold values.
+    Load,
+    /// Hashes the store for a state check.
+    Hash,
+    /// Reads the cold values of watch responses.
+    WatchLoad,
+    /// Verifies a part of a value file.
+    Scrub,
+    /// Lists the values that a corrupt file has lost.
+    Scan,
+    /// Reads the values that another member has lost.
+    Copy,
+}
+
+impl JobKind {
+    /// Whether such a job has a clone of the store, and not only some of its files.
+    pub(super) fn holds_clone(self) -> bool {
+        !matches!(self, Self::WatchLoad | Self::Scrub)
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
@@ -107,7 +135,10 @@ pub(super) struct Reserved {
 
 /// The result of a [`Job`], for [`Input::JobDone`](super::Input::JobDone).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JobResult(pub(super) Box<Done>);
+pub struct JobResult {
+    pub(super) kind: JobKind,
+    pub(super) done: Box<Done>,
+}
 
 /// An `origin` is that of the store's [values](crate::values::FileSet).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -289,24 +320,25 @@ impl Job {
         Self(Box::new(Task::Copy { store, to, request, bytes_max, may_resync }))
     }
 
-    /// What the job does, as a word for traces and tests.
-    pub fn kind(&self) -> &'static str {
+    /// What the job does.
+    pub fn kind(&self) -> JobKind {
         match *self.0 {
-            Task::Apply { .. } => "apply",
-            Task::Query { .. } => "query",
-            Task::Load { .. } => "load",
-            Task::Hash { .. } => "hash",
-            Task::WatchLoad(_) => "watch load",
-            Task::Scrub(_) => "scrub",
-            Task::Scan { .. } => "scan",
-            Task::Copy { .. } => "copy",
+            Task::Apply { .. } => JobKind::Apply,
+            Task::Query { .. } => JobKind::Query,
+            Task::Load { .. } => JobKind::Load,
+            Task::Hash { .. } => JobKind::Hash,
+            Task::WatchLoad(_) => JobKind::WatchLoad,
+            Task::Scrub(_) => JobKind::Scrub,
+            Task::Scan { .. } => JobKind::Scan,
+            Task::Copy { .. } => JobKind::Copy,
         }
     }
 
     /// Does the work. This may take seconds, and touches nothing outside the job but the node's
     /// value files, and its undo files, which it reads from `directory`.
     pub fn run(self, directory: &dyn UndoDirectory) -> JobResult {
-        JobResult(Box::new(match *self.0 {
+        let kind = self.kind();
+        let done = match *self.0 {
             Task::Apply { mut store, id, time, command } => {
                 let result = store.try_apply(id.index, time, &command);
                 Done::Applied { id, command, result, store }
@@ -335,6 +367,7 @@ impl Job {
                 let (message, corruption) = request.answer(&store, bytes_max, may_resync);
                 Done::Copied { to, message, corruption }
             }
-        }))
+        };
+        JobResult { kind, done: Box::new(done) }
     }
 }

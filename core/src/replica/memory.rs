@@ -3,14 +3,11 @@
 use crate::id::Revision;
 use crate::replica::Replica;
 
-/// The most memory that applying a command to a clone of the store takes for each key, in bytes.
-const JOB_BYTES_PER_KEY: u64 = 256;
-
 impl Replica {
     fn pinned_revision(&self) -> Revision {
         let results = [self.pending.pinned_revision(), self.queries.pinned_revision()];
         let pinned = self.garbage.pinned_revision(&self.state, &self.watchers, results);
-        self.undo.pinned_revision().map_or(pinned, |saved| saved.min(pinned))
+        self.storage.undo.pinned_revision().map_or(pinned, |written| written.min(pinned))
     }
 
     pub(super) fn has_garbage(&self) -> bool {
@@ -20,68 +17,45 @@ impl Replica {
             && self.state.store.has_garbage(self.pinned_revision())
     }
 
-    /// Whether the node must free memory before it applies another entry.
-    pub(super) fn must_collect(&self) -> bool {
-        let oldest = self.state.store.oldest_affordable(&self.state.config.limits);
-        oldest.is_some_and(|oldest| self.state.store.has_garbage(oldest))
-    }
-
-    /// Saves compacted history in undo files, and frees a bounded part of what is saved.
+    /// Writes compacted history to undo files, and frees a bounded part of what they have.
     pub(super) fn collect_garbage(&mut self) {
         self.garbage.note_evictions(&self.state);
-        self.undo.trim(&self.state, self.wall_clock, &mut self.effects.undo);
+        self.storage.trim_undo(&self.state, self.wall_clock);
         if self.state.store.has_garbage(Revision(u64::MAX)) {
             self.garbage.update_pins(&self.state, &self.watchers);
         }
         if self.has_garbage() {
-            self.state
-                .store
-                .collect_garbage(self.pinned_revision(), self.state.config.limits.inline_work_max);
-            self.garbage.has_collected |= !self.state.store.has_garbage(Revision(u64::MAX));
+            let work_max = self.state.config.limits.inline_work_max;
+            self.state.store.collect_garbage(self.pinned_revision(), work_max);
+            if !self.state.store.has_garbage(Revision(u64::MAX)) {
+                self.storage.checkpoints.on_garbage_collected();
+            }
         }
         // A write holds a clone of the history, which would keep the garbage alive.
-        if !self.has_garbage() && !self.garbage.bars_clones {
-            self.undo.poll_write(&self.state, &mut self.effects.undo);
+        if !self.has_garbage() {
+            self.storage.poll_undo_write(&self.state);
         }
     }
 
     /// Does a bounded part of the work that keeps the store's memory dense. Returns whether the
-    /// driver should take the effects and call it again soon. `driver_has_clone` says whether the
-    /// driver is saving a snapshot or making a backup.
+    /// driver should take the effects and call it again soon.
     ///
     /// The work waits until the store has no clones. If it is overdue, no new ones are made.
-    pub fn defragment(&mut self, driver_has_clone: bool) -> bool {
-        let has_clone = driver_has_clone
-            || self.state.applying.is_some()
-            || self.queries.has_jobs()
-            || self.repairs.has_job()
-            || self.undo.is_writing()
-            || self.state_checks.is_hashing()
-            || self.snapshots.latest.is_some();
-        if !has_clone {
-            self.garbage.freed_before_clones = self.state.store.footprint().freed_bytes();
-        }
-        let has_worked = !has_clone && self.state.store.defragment(&self.state.config.limits);
-        // A hung or full disk can keep a clone for any length of time.
-        let awaits_disk = driver_has_clone || self.state.raft.inspect().has_snapshot_to_write();
-        self.garbage.bars_clones = !awaits_disk && self.state.store.must_defragment();
+    pub fn defragment(&mut self) -> bool {
+        let has_worked = self.storage.clones.is_empty(&self.state)
+            && self.state.store.defragment(&self.state.config.limits);
+        self.storage.clones.update(&self.state);
         has_worked
     }
 
     /// The approximate memory of the store, its clones and the log in bytes, or `None` while the
-    /// driver is loading a state. Call it after [`Replica::defragment`], which learns of clones.
+    /// driver is loading a state. Call it after [`Replica::defragment`].
     pub fn memory_bytes(&self) -> Option<u64> {
-        let freed = self.state.store.footprint().freed_bytes() - self.garbage.freed_before_clones;
-        let in_clones =
-            u64::try_from(freed).unwrap_or(0).min(self.state.store.memory_limit().unwrap_or(0));
-        // A job that deletes all keys copies the indexes, and adds a tombstone for each key.
-        let in_job = if self.state.applying.is_some() {
-            self.state.store.len() as u64 * JOB_BYTES_PER_KEY
-        } else {
-            0
-        };
+        if self.state.raft.inspect().is_loading() {
+            return None;
+        }
+        let store = self.state.store.footprint().data_heap_bytes();
         let log = self.state.raft.log().size().memory() as u64;
-        (!self.state.raft.inspect().is_loading())
-            .then(|| self.state.store.footprint().data_heap_bytes() + in_clones + in_job + log)
+        Some(store + self.storage.clones.memory_bytes(&self.state) + log)
     }
 }

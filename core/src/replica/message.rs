@@ -7,7 +7,8 @@ use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{Incarnation, NodeId, Term, Ticket};
 use crate::raft::{Message, Profile};
-use crate::replica::{QuotaMessage, RepairMessage, StateCheckMessage};
+use crate::replica::storage::RepairMessage;
+use crate::replica::{QuotaMessage, StateCheckMessage};
 use crate::request::{Applied, Request};
 use serde::{Deserialize, Deserializer, Serialize};
 

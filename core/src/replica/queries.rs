@@ -68,10 +68,6 @@ impl Queries {
         self.by_ticket.contains_key(&ticket)
     }
 
-    pub(super) fn has_jobs(&self) -> bool {
-        !self.jobs.is_empty() || self.loads > 0
-    }
-
     pub(super) fn has_work(&self) -> bool {
         !self.awaiting_loop.is_empty() || !self.built.is_empty()
     }

@@ -13,6 +13,7 @@
 use crate::api::Write;
 use crate::id::{Incarnation, NodeId, Term};
 use crate::replica::state::State;
+use crate::replica::storage::DiskCapacity;
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,16 +33,6 @@ const DISK_TOLERANCE_DIVISOR: u64 = 32;
 /// How often a follower repeats its reports, and for how long the leader uses them.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_VALIDITY: Duration = Duration::from_secs(3);
-
-/// How much data a node's disk can hold, in the bytes that the
-/// [disk limit](crate::error::Limit::Disk) counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DiskCapacity {
-    /// What the disk could hold if it had no other files.
-    pub size: u64,
-    /// What it can hold at present, including the data that it has already.
-    pub available: u64,
-}
 
 /// A message about the capacity or the quota. Variant order is part of the wire format: only
 /// append.

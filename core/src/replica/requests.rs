@@ -7,8 +7,9 @@ use crate::fair::Flow;
 use crate::id::{EntryId, NodeId, Ticket};
 use crate::raft;
 use crate::replica::admission::{self, OVERLOADED};
-use crate::replica::calls::Attempt;
+use crate::replica::calls::{Attempt, Calls};
 use crate::replica::pending::{ClientRead, Origin, PendingForward, PendingTransfer};
+use crate::replica::state::State;
 use crate::replica::writes::{Load, Waiting};
 use crate::replica::{Availability, PeerBody, Replica, excerpt};
 use crate::request::{Consistency, Reply, Request};
@@ -16,6 +17,20 @@ use crate::request::{Consistency, Reply, Request};
 impl Replica {
     pub(super) fn attempt(&mut self, Attempt { ticket, flow, caller, request }: Attempt) {
         self.on_request(Origin::Client(ticket, flow), caller, request);
+    }
+
+    /// Makes the first attempt of a client's request, which `begin` turns into a call.
+    #[inline]
+    pub(super) fn accept(
+        &mut self,
+        mut attempt: Attempt,
+        begin: impl FnOnce(&mut Calls, &State, Attempt) -> Attempt,
+    ) {
+        if let Err(error) = self.authentication.prepare(&self.state, &mut attempt.request) {
+            return self.effects.reply.push((attempt.ticket, Err(error)));
+        }
+        let attempt = begin(&mut self.calls, &self.state, attempt);
+        self.attempt(attempt);
     }
 
     /// Makes the attempts that are due, and ends the calls that have timed out.
@@ -166,7 +181,7 @@ impl Replica {
     /// Proposes or forwards a write, at once or when it is its turn.
     fn submit_write(&mut self, origin: Origin, command: Command, count_replicas: bool) {
         let write = Waiting::new(&self.state, origin, command, count_replicas);
-        let put_delay = self.values.put_delay(&self.state);
+        let put_delay = self.storage.put_delay(&self.state);
         let load = Load { state: &self.state, pending: &self.pending, put_delay };
         if let Some(write) = self.writes.submit(load, write) {
             self.start_write(write);
@@ -176,7 +191,7 @@ impl Replica {
     /// Starts the writes for which the window has room, and refuses those that have waited too
     /// long.
     pub(super) fn serve_writes(&mut self) {
-        let put_delay = self.values.put_delay(&self.state);
+        let put_delay = self.storage.put_delay(&self.state);
         while let Some(write) =
             self.writes.next(Load { state: &self.state, pending: &self.pending, put_delay })
         {

@@ -99,7 +99,7 @@ impl Replica {
             return self.calls.cancel(ticket, false);
         }
         let Self { state, page_ends, state_checks, queries, work, .. } = self;
-        let source = Source { state, page_ends, state_checks, undo: self.undo.source() };
+        let source = Source { state, page_ends, state_checks, undo: self.storage.undo.source() };
         if let Some(response) = queries.submit(source, work, ticket, flow, query) {
             self.reply(ticket, response);
         }
@@ -107,15 +107,14 @@ impl Replica {
 
     pub(super) fn serve_queries(&mut self, accounts: &mut dyn Accounts) {
         let Self { state, page_ends, state_checks, queries, .. } = self;
-        let source = Source { state, page_ends, state_checks, undo: self.undo.source() };
+        let source = Source { state, page_ends, state_checks, undo: self.storage.undo.source() };
         for (ticket, response) in queries.serve(source, accounts) {
             self.reply(ticket, response);
         }
-        if !self.garbage.bars_clones {
-            let undo = self.undo.history.as_ref();
-            self.effects
-                .jobs
-                .extend(std::iter::from_fn(|| self.queries.start_job(&self.state, undo)));
+        while self.storage.clones.allows_new()
+            && let Some(job) = self.queries.start_job(&self.state, self.storage.undo.history())
+        {
+            self.start_job(job);
         }
     }
 

@@ -120,10 +120,6 @@ impl StateChecks {
         self.confirmed
     }
 
-    pub(super) fn is_hashing(&self) -> bool {
-        self.hashing.is_some()
-    }
-
     /// Forgets what is known about a store that a leader's snapshot has replaced.
     pub(super) fn on_store_replaced(&mut self, own: NodeId) {
         self.reports.remove(&own);

@@ -5,10 +5,8 @@ use crate::config::Limits;
 use crate::error::Limit;
 use crate::id::{Index, NodeId};
 use crate::raft::{Progress, Raft, SnapshotMeta};
-use crate::replica::{Availability, Replica, fetches};
-use crate::request::{
-    FollowerStatus, Resources, Status, StoreStatus, TxnLimits, ValueStatus, Waits,
-};
+use crate::replica::{Availability, Replica};
+use crate::request::{FollowerStatus, Resources, Status, StoreStatus, TxnLimits, Waits};
 use crate::store::Store;
 use crate::store::capacity::write_bytes_max;
 use crate::store::undo::UndoHistory;
@@ -68,7 +66,7 @@ impl Replica {
     /// The part of the status that describes the store.
     pub fn store_status(&self) -> StoreStatus {
         let (store, (history_evictions, reach)) = (&self.state.store, self.early_evictions());
-        let (oldest_revision, oldest_time) = self.undo.source().oldest(store);
+        let (oldest_revision, oldest_time) = self.storage.undo.source().oldest(store);
         let capacity_bytes = store.disk_limit();
         let nearest_limit = store.nearest_limit();
         let mut status = StoreStatus {
@@ -89,17 +87,7 @@ impl Replica {
             oldest_revision,
             oldest_time,
             undo_bytes: self.undo_history().map_or(0, UndoHistory::bytes),
-            values: ValueStatus {
-                cache_bytes: store.values().cached_bytes(),
-                cache_bytes_max: self.values.cache_bytes(&self.state),
-                dirty_bytes: store.values().dirty_bytes(),
-                file_bytes: store.values().files().file_bytes(),
-                misses: self.values.misses,
-                failed_reads: self.repairs.failures.0,
-                corrupt_files: store.values().corrupt_files().count() as u64,
-                is_purging: store.last_purge().index != self.values.purged,
-                unpurged_bytes: store.values().files().unpurged_bytes(store.last_purge().index),
-            },
+            values: self.storage.value_status(&self.state),
         };
         if nearest_limit != Limit::Quota {
             status.used_bytes = status
@@ -114,9 +102,9 @@ impl Replica {
         self.state.has_complete_state()
     }
 
-    /// How writes have waited at this node.
+    /// How writes have waited at this node, and how it has stalled.
     pub fn waits(&self) -> Waits {
-        self.writes.waits(&self.state)
+        self.storage.stalls.report(&self.state, self.writes.waits(&self.state))
     }
 
     /// This node's limits.
@@ -130,8 +118,9 @@ impl Replica {
         &self.state.store
     }
 
-    /// The applied state with the latest configuration, for a backup. Takes constant time. Returns
-    /// `None` while the state is being loaded.
+    /// The applied state with the latest configuration. Takes constant time. Returns `None` while
+    /// the state is being loaded. A driver that keeps it calls [`Replica::clone_for_backup`]
+    /// instead.
     pub fn clone_state(&self) -> Option<Snapshot> {
         let (time, configuration) = (self.state.applied_time(), self.state.raft.configuration());
         let meta =
@@ -142,7 +131,7 @@ impl Replica {
 
     /// The compacted history that this node keeps in files, unless that is turned off.
     pub fn undo_history(&self) -> Option<&UndoHistory> {
-        self.undo.history.as_ref()
+        self.storage.undo.history()
     }
 
     /// Whether responses on watch streams are waiting for cold values. They were chosen, and
@@ -153,19 +142,19 @@ impl Replica {
 
     /// The file of the latest value that could not be read, if there has been one.
     pub fn last_corruption(&self) -> Option<CorruptFile> {
-        self.repairs.failures.1
+        self.storage.last_corruption()
     }
 
     /// The corruption that keeps this node from applying entries, if no member has a copy of the
     /// value, and a quorum does not need this node. The driver should then start it again without
     /// data. A sole member reports it too. Its driver must stop, and keep the data for a rescue.
     pub fn needs_resync(&self) -> Option<CorruptFile> {
-        self.repairs.must_resync
+        self.storage.repairs.must_resync()
     }
 
     /// Which retired segments of the log the driver should keep for members and archivers.
     pub fn log_retention(&self) -> LogRetention {
-        fetches::retention(&self.state)
+        self.storage.log_retention(&self.state)
     }
 
     /// The Raft state.
@@ -195,9 +184,19 @@ impl Replica {
         self.quotas.refused()
     }
 
-    /// Whether the node has asked its driver to save a snapshot, and has no answer yet.
+    /// Whether the node waits for a report on a checkpoint.
     pub fn awaits_checkpoint(&self) -> bool {
-        self.values.saving.is_some()
+        self.storage.checkpoints.is_in_progress()
+    }
+
+    /// Whether a write of the log waits for the progress of a checkpoint, a transfer or a backup.
+    pub fn holds_writes(&self) -> bool {
+        self.storage.holds_writes()
+    }
+
+    /// Whether the driver should step [`Input::Login`](super::Input::Login) with a new key.
+    pub fn needs_token_key(&self) -> bool {
+        self.authentication.needs_key()
     }
 
     /// The cluster version as of the last applied entry, or 0 if no leader has chosen one yet.

@@ -43,9 +43,6 @@ const SLOWDOWN_MAX: usize = 8;
 /// The least time in which one tenant may replace the whole history.
 const TURNOVER: Duration = Duration::from_secs(1);
 
-/// For how long the status reports that a write has expired.
-const REFUSAL_MEMORY: Duration = Duration::from_secs(60);
-
 /// The writes that wait for the window, by their forwarding node and ticket.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writes {
@@ -67,7 +64,7 @@ pub(super) struct Writes {
 pub(super) struct Load<'a> {
     pub(super) state: &'a State,
     pub(super) pending: &'a Pending,
-    /// For how long a put must wait, because the unsaved values are near their limit.
+    /// For how long a put must wait, because the dirty values are near their limit.
     pub(super) put_delay: Duration,
 }
 
@@ -203,8 +200,12 @@ impl Writes {
     }
 
     pub(super) fn waits(&self, state: &State) -> Waits {
-        let recent = self.refused.filter(|(_, at)| state.now - *at < REFUSAL_MEMORY);
-        Waits { waited_us: self.waited_us, refused_for: recent.map(|(reason, _)| reason) }
+        let recent = self.refused.filter(|(_, at)| state.now - *at < Waits::RECENT);
+        Waits {
+            waited_us: self.waited_us,
+            refused_for: recent.map(|(reason, _)| reason),
+            ..Waits::default()
+        }
     }
 
     fn count_wait(&mut self, state: &State, write: &Waiting) {

@@ -1,6 +1,7 @@
-//! Why writes have waited before they entered the log.
+//! Why writes have waited before they entered the log, and why a node has stalled after that.
 
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// A reason for which a node holds back a write. Variant order is part of the wire format: only
 /// append.
@@ -13,7 +14,7 @@ pub enum Wait {
     Congestion,
     /// The tenant's puts would replace the whole history within a second.
     Pace,
-    /// The leader's unsaved values are near their limit, and a save is under way.
+    /// The leader's dirty values are near their limit, and a checkpoint is under way.
     Checkpoint,
 }
 
@@ -37,8 +38,60 @@ impl Wait {
                 "puts would replace the whole history",
                 "give every node more memory or disk space",
             ),
-            Self::Checkpoint => {
-                ("saving values is slower than writing them", "give it a faster disk")
+            Self::Checkpoint => ("checkpoints are slower than the puts", "give it a faster disk"),
+        }
+    }
+}
+
+/// A reason for which a node holds up all writes: it does not write its log, or does not apply a
+/// committed entry. Variant order is part of the wire format: only append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stall {
+    /// The log waits for a checkpoint, a snapshot transfer or a backup, whose clone of the store
+    /// would otherwise take too much memory.
+    Clone,
+    /// The dirty values are at their limit, and a checkpoint is under way.
+    Checkpoint,
+    /// The compacted history is at its limit, and has yet to be written to undo files.
+    Undo,
+    /// The compacted history is at its limit, and has yet to be freed.
+    Garbage,
+    /// The next entry needs a clone of the store, which must be defragmented first.
+    Defragmentation,
+    /// The next entry compares a value that is in a corrupt file.
+    Repair,
+}
+
+impl Stall {
+    /// All reasons, in the order of [`Waits::stalled_us`].
+    pub const ALL: [Self; 6] = [
+        Self::Clone,
+        Self::Checkpoint,
+        Self::Undo,
+        Self::Garbage,
+        Self::Defragmentation,
+        Self::Repair,
+    ];
+
+    /// Its name in JSON and in metrics.
+    pub fn code(self) -> &'static str {
+        ["clone", "checkpoint", "undo", "garbage", "defragmentation", "repair"][self as usize]
+    }
+
+    /// What the node has waited for, and what an operator can do about it.
+    pub(crate) fn explain(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Clone => (
+                "a checkpoint, a snapshot transfer or a backup",
+                "give it more memory or a faster disk",
+            ),
+            Self::Checkpoint => ("a checkpoint", "give it a faster disk"),
+            Self::Undo => ("its undo files", "give it a faster disk, or set --undo-retention 0"),
+            Self::Garbage => ("compacted history to be freed", "give it more memory"),
+            Self::Defragmentation => ("its memory to be defragmented", "give it more memory"),
+            Self::Repair => {
+                ("a copy of a corrupt value", "check its disk, and start the members that are down")
             }
         }
     }
@@ -51,4 +104,14 @@ pub struct Waits {
     pub waited_us: [u64; Wait::ALL.len()],
     /// Why a write has last waited so long that it was refused, if that was within a minute.
     pub refused_for: Option<Wait>,
+    /// For each of [`Stall::ALL`], for how long the node has stalled since it started, in
+    /// microseconds.
+    pub stalled_us: [u64; Stall::ALL.len()],
+    /// Why it has last stalled for as long as a write may wait, if that was within a minute.
+    pub stalled_for: Option<Stall>,
+}
+
+impl Waits {
+    /// For how long a refusal or a long stall is reported.
+    pub(crate) const RECENT: Duration = Duration::from_secs(60);
 }

@@ -9,7 +9,7 @@
 //! them that ends where its history in memory begins:
 //!
 //! ```text
-//!        oldest                    saved       compacted           current
+//!        oldest                    written       compacted           current
 //!   gone   |  file  | file | file    |  in memory  |    in memory     |
 //!          '---------------- undo history ---------'---- history -----'
 //! ```

@@ -24,13 +24,15 @@ const RUN_BYTES: u64 = 256 << 10;
 pub struct LogRetention {
     /// Somebody needs the entries after this one.
     pub after: Index,
-    /// The most bytes of retired segments to keep for that. A driver lowers it to suit its disk.
+    /// The most bytes of retired segments to keep for that.
     pub bytes_max: u64,
+    /// No segment with a lower number is kept.
+    pub first_segment: u64,
 }
 
 impl LogRetention {
     /// Keeps every segment.
-    pub const ALL: Self = Self { after: Index(0), bytes_max: u64::MAX };
+    pub const ALL: Self = Self { after: Index(0), bytes_max: u64::MAX, first_segment: 0 };
 }
 
 /// Consecutive records in one segment, none of which replaces an entry of another.
@@ -130,7 +132,7 @@ impl LogIndex {
     pub fn retain(&mut self, first_live: u64, retention: LogRetention, segment_bytes: u64) -> u64 {
         // The entry at `after` stays too, because a restart must find its term.
         let needed = self.runs.get(self.runs.partition_point(|run| run.last < retention.after));
-        let oldest = needed.map_or(first_live, |run| run.segment);
+        let oldest = needed.map_or(first_live, |run| run.segment).max(retention.first_segment);
         let (mut first, mut bytes) = (first_live, 0_u64);
         while first > oldest {
             let last_run = self.runs[self.runs.partition_point(|run| run.segment < first) - 1];

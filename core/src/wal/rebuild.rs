@@ -112,11 +112,11 @@ impl Rebuild {
         self.is_admitted |= members.any(|it| it.incarnation == undo.settings().incarnation);
         undo.follow(store, meta.last.index, self.is_admitted, removals);
         while undo.is_write_urgent(store, &Limits::default()) {
-            let write = undo.next_write(store, undo.saved(), u64::MAX);
+            let write = undo.next_write(store, undo.written(), u64::MAX);
             undo.skip_to(write.last(), Removal::Merged, removals);
             save(write);
         }
-        undo.saved()
+        undo.written()
     }
 
     /// Returns the state.

@@ -30,7 +30,7 @@ use crate::net::limits::ConnectionLimits;
 use crate::settings::Settings;
 use crate::storage::recovery::{RecoveryError, StoredState, unsupported_error};
 use crate::storage::spool::StateClone;
-use crate::storage::undo::{UndoFiles, UndoTasks, UndoWriter};
+use crate::storage::undo::{UndoFiles, UndoQueue, UndoWriter};
 use crate::storage::writer::{DiskState, WriterHandle, disk_error};
 use crate::transport::Transport;
 use crate::view::ReplicaView;
@@ -42,13 +42,14 @@ use instruments::{Instruments, RequestKind};
 use loader::Loader;
 use observers::{Observers, PendingReport};
 use quota_log::QuotaLog;
-use raft_kv_core::api::{AuthChange, AuthInfo, KeyChange, ROOT, Secret, WatchRequest, Write};
+use raft_kv_core::api::{AuthInfo, KeyChange, Secret, WatchRequest};
 use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::Ticket;
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::{Configuration, Event, Member};
-use raft_kv_core::replica::{Effects, Input, Job, Replica, UndoInput};
-use raft_kv_core::request::{Reply, Request, Resources};
+use raft_kv_core::replica::storage::UndoInput;
+use raft_kv_core::replica::{Effects, Input, Job, LoginSetup, Replica};
+use raft_kv_core::request::{Reply, Resources};
 use raft_kv_core::telemetry::Collector;
 use raft_kv_core::time::UnixTime;
 use raft_kv_core::values::{CorruptFile, FileSet};
@@ -108,6 +109,8 @@ pub(crate) struct Driver {
     replica: Replica,
     clock: Clock,
     writer: WriterHandle,
+    /// The queue of the thread that writes the undo files, if the node keeps any.
+    undo: Option<UndoQueue>,
     /// For the jobs that read them.
     pub(crate) undo_files: Arc<UndoFiles>,
     console: Console,
@@ -149,6 +152,7 @@ impl Driver {
                 clock.now(),
             ),
             clients: Clients::new(&shared),
+            undo: None,
             undo_files: Arc::new(UndoFiles::new(&writer.dir)),
             transcript: Transcript::new(&shared.settings.identity, &configuration),
             shared,
@@ -189,7 +193,6 @@ impl Driver {
     /// precedes the load of `state`, which must not free the changes that the history lacks.
     pub(crate) fn open_undo(
         &mut self,
-        tasks: UndoTasks,
         state: Option<&mut StoredState>,
     ) -> Result<Option<JoinHandle<()>>, NodeError> {
         let (Settings { identity, options, .. }, dir) = (&*self.shared.settings, &self.writer.dir);
@@ -199,13 +202,14 @@ impl Driver {
         let opened =
             opened.map_err(|error| disk_error("open the undo files in", dir.path(), &error));
         let Some((writer, history)) = opened? else { return Ok(None) };
+        let (queue, tasks) = UndoQueue::new();
         if let Some(state) = state {
-            state.undo = Some((history.clone(), self.writer.undo.clone()));
+            state.undo = Some((history.clone(), queue.clone()));
         }
-        self.replica.step(self.clock.now(), Input::Undo(UndoInput::Opened(Box::new(history))));
-        let inbox = self.shared.inbox.clone();
-        let report = move |input| inbox.blocking_send(Inbound::Undo(input));
-        writer.start(tasks, report, self.fatal.clone()).map(Some).map_err(NodeError::cannot_start)
+        self.undo = Some(queue);
+        self.replica.step(self.clock.now(), UndoInput::Opened(Box::new(history)).into());
+        let thread = writer.start(tasks, self.shared.inbox.reports(), self.fatal.clone());
+        thread.map(Some).map_err(NodeError::cannot_start)
     }
 
     /// Runs until a fatal error, or until all senders of the inbox are dropped.
@@ -244,12 +248,9 @@ impl Driver {
             }
             self.stop_if_a_lost_value_blocks();
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
-            let purge = self.replica.store().last_purge().index;
-            if purge.0 > 0 && purge <= self.replica.raft().log().durable() {
-                self.writer.set_purge(purge);
-            }
+            self.writer.clones.set_log_waiting(self.replica.holds_writes());
             self.writer.old_entries.set_retention(self.replica.log_retention());
-            let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
+            let is_busy = self.replica.defragment();
             self.publish_memory();
             let deadline = if is_busy { self.clock.now() } else { self.replica.deadline() };
             let deadline = deadline.min(self.shared.transport.inspect(Links::deadline));
@@ -305,9 +306,9 @@ impl Driver {
             self.replica.step(now, Input::DiskFull(is_full));
         }
         self.reported = DiskState { durable, is_full };
-        let room = self.values.poll_room(now, self.shared.memory.is_active(Step::Release));
-        for input in self.writer.values.take_reports().into_iter().chain(room) {
-            self.replica.step(now, Input::Values(input));
+        if let Some(room) = self.values.poll_room(now, self.shared.memory.is_active(Step::Release))
+        {
+            self.replica.step(now, room.into());
         }
         batch.extend(self.fetcher.take_news(&self.writer).map(Inbound::Fetched));
         self.shared.transport.take_inputs(batch);
@@ -321,7 +322,6 @@ impl Driver {
                     self.replica
                         .step(now, Input::SupportedVersion(peer.node, peer.cluster_version_max));
                 }
-                Inbound::DiskCapacity(disk) => self.replica.step(now, Input::DiskCapacity(disk)),
                 Inbound::Peer(input) => self.replica.step(now, input),
                 Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
                 Inbound::Room(holder, charge) => {
@@ -338,12 +338,14 @@ impl Driver {
                     self.replica.step(now, Input::Watch { stream, flow, caller, request });
                 }
                 Inbound::CloneState(reply) => {
-                    if let Some(snapshot) = self.replica.clone_state() {
-                        let _ = reply.send(StateClone::new(snapshot, &self.writer));
+                    self.last_ticket = self.last_ticket.next();
+                    if let Some(snapshot) = self.replica.clone_for_backup(self.last_ticket) {
+                        let _ =
+                            reply.send(StateClone::new(self.last_ticket, snapshot, &self.writer));
                     }
                 }
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
-                Inbound::Undo(input) => self.replica.step(now, Input::Undo(input)),
+                Inbound::Storage(input) => self.replica.step(now, input.into()),
                 Inbound::Fetched(fetched) => self.replica.step(now, Input::Fetched(fetched)),
                 Inbound::SnapshotLoaded(_, Ok(snapshot)) => {
                     self.replica.step(now, Input::SnapshotLoaded(snapshot));
@@ -378,7 +380,7 @@ impl Driver {
         }
         for (requests, caller) in self.batcher.take(now) {
             let refuses_work = self.shared.memory.refuses_work();
-            for (mut request, responder) in requests {
+            for (request, responder) in requests {
                 if responder.is_abandoned() {
                     continue;
                 }
@@ -386,9 +388,8 @@ impl Driver {
                     responder.send(Err(OVERLOADED), None);
                     continue;
                 }
-                if let Err(error) = self.prepare_auth(&mut request) {
-                    responder.send(Err(error), None);
-                    continue;
+                if self.replica.needs_token_key() {
+                    self.replica.step(now, Input::Login(self.login_setup()));
                 }
                 self.last_ticket = self.last_ticket.next();
                 let (ticket, kind) = (self.last_ticket, RequestKind::of(&request));
@@ -400,24 +401,13 @@ impl Driver {
         }
     }
 
-    /// Chooses the key for tokens, so that no client knows it, and keeps authentication off while
-    /// root would have no way to log in.
-    fn prepare_auth(&self, request: &mut Request) -> Result<(), Error> {
-        if let Request::Write { write: Write::Auth(AuthChange::Enable { token_key }), .. } = request
-        {
-            let auth = self.replica.store().auth();
-            let lacks_password = auth.user(ROOT).is_some_and(|root| root.password_hash.is_none());
-            let Settings { tls, options, .. } = &*self.shared.settings;
-            let has_certificates =
-                tls.clients.is_some() && options.admission.certificates_name_users;
-            if lacks_password && !has_certificates && !auth.is_enabled() {
-                let reason = "root could not log in, because it has no password and the node takes \
-                              no certificates; run raft-cli user passwd root first";
-                return Err(Error::Invalid { reason: reason.to_owned() });
-            }
-            *token_key = Secret::new(random_bytes::<32>());
+    fn login_setup(&self) -> LoginSetup {
+        let Settings { tls, options, .. } = &*self.shared.settings;
+        LoginSetup {
+            token_key: Secret::new(random_bytes::<32>()),
+            accepts_certificates: tls.clients.is_some()
+                && options.admission.certificates_name_users,
         }
-        Ok(())
     }
 
     /// Executes the replica's effects. Never blocks.
@@ -430,8 +420,19 @@ impl Driver {
             report
         };
         self.shared.observers.publish(&mut self.next_report, &effects, now, build_report);
-        let Effects { write, load, send, reply, watch, jobs, undo, fetches, events, dropped } =
-            effects;
+        let Effects {
+            write,
+            load,
+            send,
+            reply,
+            watch,
+            jobs,
+            storage,
+            undo,
+            fetches,
+            events,
+            dropped,
+        } = effects;
         self.shared.view.publish(&self.replica, &events);
         if now >= self.instruments.deadline() {
             self.instruments.poll(now, &self.replica.status());
@@ -444,7 +445,10 @@ impl Driver {
         if !dropped.is_empty() {
             self.loader.free(dropped);
         }
-        undo.into_iter().for_each(|task| self.writer.undo.push(task));
+        storage.into_iter().for_each(|task| self.writer.execute(task));
+        if let Some(queue) = &self.undo {
+            undo.into_iter().for_each(|task| queue.push(task));
+        }
         if let Some(meta) = load {
             self.load(Some(StoredState::of(&self.writer.dir, *meta)));
         }

@@ -12,14 +12,15 @@ pub(crate) use watch::{WatchSink, WatchStream, Watched};
 
 use crate::budget::Charge;
 use crate::storage::recovery::RecoveryError;
+use crate::storage::reports::Reports;
 use crate::storage::spool::StateClone;
 use raft_kv_core::api::{Caller, WatchRequest};
 use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Holder;
 use raft_kv_core::id::{EntryId, Ticket};
-use raft_kv_core::replica::UndoInput;
-use raft_kv_core::replica::{DiskCapacity, Fetched, Input, JobResult};
+use raft_kv_core::replica::storage::StorageInput;
+use raft_kv_core::replica::{Fetched, Input, JobResult};
 use raft_kv_core::request::{Request, Response};
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wire::PeerId;
@@ -39,8 +40,6 @@ const CLIENT_INPUTS_MAX: usize = 4_096;
 pub enum Inbound {
     /// This process of a peer has a new link, or is about to start.
     PeerProcess(PeerId),
-    /// How much data the disk can hold has changed.
-    DiskCapacity(DiskCapacity),
     /// A peer's message, or news of its link.
     Peer(Input),
     /// Requests from one caller.
@@ -55,8 +54,8 @@ pub enum Inbound {
     CloneState(oneshot::Sender<StateClone>),
     /// A job of the replica has finished.
     JobDone(JobResult),
-    /// A report about the undo files.
-    Undo(UndoInput),
+    /// A report about the disk.
+    Storage(StorageInput),
     /// The result of a read for a follower or an archiver.
     Fetched(Fetched),
     /// The result of loading the state after this entry.
@@ -68,6 +67,7 @@ pub enum Inbound {
 pub struct Inbox {
     internal: mpsc::Sender<Inbound>,
     clients: mpsc::UnboundedSender<Inbound>,
+    storage: mpsc::UnboundedSender<Inbound>,
     /// Set when a client stops waiting for a response.
     has_abandoned: Arc<AtomicBool>,
     settings: Arc<(Timing, Limits)>,
@@ -81,6 +81,8 @@ pub struct Inputs {
     pub internal: mpsc::Receiver<Inbound>,
     /// The inputs from clients.
     pub clients: mpsc::UnboundedReceiver<Inbound>,
+    /// The reports of the storage. The replica's tasks bound their number.
+    pub storage: mpsc::UnboundedReceiver<Inbound>,
 }
 
 impl Inputs {
@@ -90,6 +92,7 @@ impl Inputs {
         let input = tokio::select! {
             biased;
             input = self.internal.recv() => input,
+            input = self.storage.recv() => input,
             input = self.clients.recv() => input,
         };
         input.map(|input| batch.push(input)).is_some()
@@ -98,6 +101,7 @@ impl Inputs {
     /// Adds a bounded number of inputs from each queue to `batch`.
     pub fn take_ready(&mut self, batch: &mut Vec<Inbound>) {
         batch.extend(std::iter::from_fn(|| self.internal.try_recv().ok()).take(INBOX_CAPACITY));
+        batch.extend(std::iter::from_fn(|| self.storage.try_recv().ok()).take(INBOX_CAPACITY));
         batch.extend(std::iter::from_fn(|| self.clients.try_recv().ok()).take(CLIENT_INPUTS_MAX));
     }
 }
@@ -105,10 +109,27 @@ impl Inputs {
 impl Inbox {
     /// Creates the queues of a replica with these settings. The receiving half is for the driver.
     pub fn new(timing: Timing, limits: Limits) -> (Self, Inputs) {
-        let (internal, clients) = (mpsc::channel(INBOX_CAPACITY), mpsc::unbounded_channel());
-        let inputs = Inputs { internal: internal.1, clients: clients.1 };
-        let (settings, has_abandoned) = (Arc::new((timing, limits)), Arc::default());
-        (Self { internal: internal.0, clients: clients.0, has_abandoned, settings }, inputs)
+        let (internal, internal_inputs) = mpsc::channel(INBOX_CAPACITY);
+        let (clients, client_inputs) = mpsc::unbounded_channel();
+        let (storage, storage_inputs) = mpsc::unbounded_channel();
+        let settings = Arc::new((timing, limits));
+        let inbox = Self { internal, clients, storage, has_abandoned: Arc::default(), settings };
+        (
+            inbox,
+            Inputs { internal: internal_inputs, clients: client_inputs, storage: storage_inputs },
+        )
+    }
+
+    /// The way for the storage's reports.
+    pub(crate) fn reports(&self) -> Reports {
+        let inbox = self.clone();
+        Reports::new(move |input| inbox.send_from_storage(Inbound::Storage(input)))
+    }
+
+    /// Sends an input behind the storage's reports so far. Never blocks.
+    pub(crate) fn send_from_storage(&self, inbound: Inbound) {
+        // Sending fails only while this incarnation of the node shuts down.
+        let _ = self.storage.send(inbound);
     }
 
     /// The replica's timeouts.

@@ -31,11 +31,11 @@ use crate::settings::{Settings, Tls};
 use crate::storage::capacity::memory_bytes;
 use crate::storage::node_history::Recorder;
 use crate::storage::recovery::Opened;
-use crate::storage::undo::{UndoQueue, UndoTasks};
-use crate::storage::writer::{self, DiskState, WriterHandle};
+use crate::storage::writer::{self, DiskState, OpenLog, WriterHandle};
 use crate::storage::{bootstrap_marker, diverged, import, superseded, upload};
 use crate::view::ReplicaView;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
+use capacity::DiskMeter;
 use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use futures_util::future::OptionFuture;
@@ -45,7 +45,8 @@ use raft_kv_core::config::{Config, Extensions, Limits, ValueLimits};
 use raft_kv_core::id::{Incarnation, Process};
 use raft_kv_core::link;
 use raft_kv_core::raft::{Configuration, Member};
-use raft_kv_core::replica::{DiskCapacity, Input, Replica};
+use raft_kv_core::replica::storage::StorageInput;
+use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::capacity::write_bytes_max;
 use raft_kv_core::telemetry::bundle::NodeSettings;
@@ -197,7 +198,7 @@ async fn run_incarnation(
         start,
         tls: tls.clone(),
         capacity_bytes,
-        disk_bytes: own.disk_bytes,
+        disk_bytes: own.disk.size,
         startup_members: peers,
         startup_addresses: addresses.clone(),
         awaits_init,
@@ -211,21 +212,13 @@ async fn run_incarnation(
         Some(Exit::ReplayCorruption) => usize::MAX,
         _ => inbox.limits().log_keep_bytes,
     });
-    let (mut replica, writer, disk_state, thread, undo_tasks) = restore(
-        options,
-        inbox.limits().clone(),
-        metrics,
-        &control.fatal,
-        opened,
-        clock,
-        is_marked,
-    )?;
+    let (mut replica, writer, disk_state, thread) =
+        restore(options, inbox, metrics, &control.fatal, opened, clock, is_marked)?;
     replica.step(
         clock.now(),
         Input::Capacity(options.id, settings.identity.incarnation, capacity_bytes),
     );
-    let disk = DiskCapacity { size: own.disk_bytes, available: own.available_bytes };
-    replica.step(clock.now(), Input::DiskCapacity(disk));
+    replica.step(clock.now(), StorageInput::Capacity(own.disk).into());
     replica.step(clock.now(), Input::Quota(options.quota_bytes));
     replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
@@ -258,19 +251,14 @@ async fn run_incarnation(
         tokio::spawn(restored::ask_members(settings, view, transport, listed.clone()));
     }
     let (shared, fatal) = (api.for_driver(), control.fatal.clone());
+    let old_entries = writer.old_entries.clone();
     let mut driver =
         Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
     let (corruption, replay_corruption) =
         (driver.corruption.clone(), driver.replay_corruption.clone());
-    threads.undo = driver.open_undo(undo_tasks, state.as_mut())?;
-    let undo_files = driver.undo_files.clone();
-    tokio::spawn(capacity::measure_disk(
-        own,
-        settings.clone(),
-        metrics.clone(),
-        undo_files,
-        inbox.clone(),
-    ));
+    threads.undo = driver.open_undo(state.as_mut())?;
+    let meter = DiskMeter { path: files, undo: driver.undo_files.clone(), old_entries };
+    tokio::spawn(meter.run(capacity_bytes, metrics.clone(), inbox.reports()));
     driver.load(state);
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
     // so sees their input as one batch.
@@ -446,14 +434,14 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
     }
 }
 
-/// A replica with its writer, the writer's reports and thread, and the queue for the undo thread.
-type Restored = (Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>, UndoTasks);
+/// A replica with its writer, and the writer's progress and thread.
+type Restored = (Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>);
 
 /// Restores the replica from the recovered state, and starts its writer thread. `is_marked` is
 /// whether `raft-kv init` has permitted a bootstrap.
 fn restore(
     options: &NodeOptions,
-    limits: Limits,
+    inbox: &Inbox,
     metrics: &Metrics,
     fatal: &Fatal,
     opened: Opened,
@@ -480,7 +468,7 @@ fn restore(
         seed: random()?,
         extensions: Extensions::default(),
         timing: options.timing.clone(),
-        limits,
+        limits: inbox.limits().clone(),
     };
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
     let mut replica = Replica::restore(config, durable, timer_start).map_err(|error| {
@@ -489,10 +477,9 @@ fn restore(
     replica.step(timer_start, Input::SupportedVersion(node, options.cluster_version_max));
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
-    let (fsyncs, (undo, undo_tasks)) = (metrics.fsyncs.clone(), UndoQueue::new());
-    let writes_max = replica.limits().writes_max;
+    let log = OpenLog { dir, wal, found: log, current, spares };
     let (writer, disk_state, thread) =
-        writer::start(dir, (wal, log), current, spares, writes_max, fsyncs, undo, fatal.clone())
+        writer::start(log, metrics.fsyncs.clone(), inbox.reports(), fatal.clone())
             .map_err(NodeError::cannot_start)?;
-    Ok((replica, writer, disk_state, thread, undo_tasks))
+    Ok((replica, writer, disk_state, thread))
 }

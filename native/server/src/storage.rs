@@ -12,6 +12,7 @@
 
 pub(crate) mod bootstrap_marker;
 pub(crate) mod capacity;
+pub(crate) mod clones;
 pub(crate) mod datadir;
 pub(crate) mod diverged;
 pub(crate) mod etcd_directory;
@@ -25,11 +26,11 @@ mod name;
 pub(crate) mod node_history;
 pub(crate) mod old_entries;
 pub(crate) mod outgoing;
-pub(crate) mod pacing;
 mod preallocate;
 pub(crate) mod process;
 pub(crate) mod recovery;
 pub(crate) mod replace;
+pub(crate) mod reports;
 pub(crate) mod spool;
 pub(crate) mod standalone;
 pub(crate) mod superseded;

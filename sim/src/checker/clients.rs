@@ -8,7 +8,8 @@ use crate::checker::watches::Cursor;
 use crate::checker::{Check, CheckFailure, Checker, Exemption, Property, ensure};
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::api::{
-    Caller, Command, KeyChange, Moment, Range, RangeResult, Watch, WatchId, Write,
+    AuthChange, Caller, Command, KeyChange, Moment, Range, RangeResult, Secret, Watch, WatchId,
+    Write,
 };
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::lock::Place;
@@ -229,6 +230,13 @@ pub(super) fn identify(caller: &Caller, write: &Write) -> Option<Bytes> {
     // A client may log in again between two attempts.
     let user =
         caller.name().map(|name| Caller::User { name: name.clone(), password_revision: None });
+    // Each node that receives an attempt chooses another key for tokens.
+    let write = match write {
+        Auth(AuthChange::Enable { .. }) => {
+            &Auth(AuthChange::Enable { token_key: Secret::default() })
+        }
+        other => other,
+    };
     matches!(write, Txn(_) | Grant { .. } | Revoke { .. } | Auth(_))
         .then(|| Command::of(user.unwrap_or_else(|| caller.clone()), None, write.clone()).encode())
 }

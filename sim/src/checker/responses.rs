@@ -6,10 +6,12 @@ use crate::checker::exemption::Exemption;
 use crate::checker::validity;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
+use crate::model::sessions::is_retry;
 use crate::model::validity::request_flaws;
 use crate::model::{Model, only_reads};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{Caller, LeaseInfo, Read, StoreHash, Txn, TxnResult, Write};
+use crate::workload::access::accepts_certificates;
+use raft_kv_core::api::{AuthChange, Caller, LeaseInfo, Read, StoreHash, Txn, TxnResult, Write};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, NodeId, Revision, Term, Ticket};
 use raft_kv_core::request::{Consistency, Reply, Request, Response};
@@ -103,6 +105,13 @@ impl Responses {
             pending.earliest = pending.earliest.prev();
         }
         let Pending { node, ref caller, ref request, earliest, .. } = pending;
+        // Such a node keeps authentication off while root has no password.
+        if let Request::Write { write: Write::Auth(AuthChange::Enable { .. }), .. } = request
+            && matches!(response, Err(Error::Invalid { .. }))
+            && !accepts_certificates(node)
+        {
+            return Ok(());
+        }
         let flaws = request_flaws(request, view.limits);
         // The limit on a reply is no verdict on the request. The model's response decides it below.
         let is_reply_too_large = matches!(response, Err(Error::TooLarge { limit, .. })
@@ -233,7 +242,7 @@ fn check_write(
         // An earlier attempt may have had another token.
         let is_callers =
             command.caller == *caller || (at < earliest && command.caller.name() == caller.name());
-        (is_own && command.write == *write && is_callers).then_some((at, expected))
+        (is_own && is_retry(&command.write, write) && is_callers).then_some((at, expected))
     };
     let mut entries = (earliest.0..=model.last().0).map(Index).filter_map(entry);
     let first = entries.clone().next().map(|(_, expected)| expected);

@@ -11,7 +11,10 @@ use crate::linearizability::certificate::Effect;
 use crate::linearizability::{Call, Operation, Outcome};
 use crate::model::Model;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{Command, KeyRange, Outcome as Applied, Range, Read, Session};
+use crate::workload::access::CLIENT_TOKEN_KEY;
+use raft_kv_core::api::{
+    AuthChange, Command, KeyRange, Outcome as Applied, Range, Read, Session, Write,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::Limits;
@@ -68,6 +71,11 @@ impl Reference {
         let mut is_executed = false;
         if let Payload::Command(bytes) = &entry.payload {
             let command = Command::decode(bytes).expect("committed commands decode");
+            if let Write::Auth(AuthChange::Enable { token_key }) = &command.write {
+                ensure(token_key.expose() != CLIENT_TOKEN_KEY.as_bytes(), Property::Model, || {
+                    "a client has chosen the key that signs all tokens".to_owned()
+                })?;
+            }
             is_executed = self.apply(&command, entry, sometimes)?;
         } else {
             self.model.skip();

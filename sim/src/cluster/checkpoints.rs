@@ -1,110 +1,182 @@
-//! Stores the nodes' checkpoints in the background, and drives their purges, as a real node does.
+//! Executes the replicas' storage tasks as a real node does, and checks that each comes at a time
+//! when it is safe.
 //!
 //! The driver takes the snapshot out of the replica's write, so the rest of that write is durable
-//! long before the checkpoint is. Meanwhile the replica applies more entries, asks for further
-//! checkpoints, and may install a leader's snapshot, which cancels this one:
-//!
-//! ```text
-//! Idle --> Writing --> Logging --> Idle, and `ValueInput::Saved`
-//!           |   ^
-//!           '---' `ValueInput::CheckpointFailed`, if the disk has no space
-//! ```
+//! long before the checkpoint is. Meanwhile the replica applies more entries, and may install a
+//! leader's snapshot. Only the playground stores a checkpoint as part of its write.
 
-use crate::checker::{Check, Property, ensure};
-use crate::checkpoints::{Purge, Stage};
+use crate::checker::{Check, CheckFailure, Property, ensure};
+use crate::checkpoints::Stage;
 use crate::cluster::Sim;
 use crate::disk::{Append, Checkpoint};
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::replica::{Effects, Input, Replica, ValueInput};
+use crate::undo::MEASURED_SEGMENT_BYTES;
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::replica::storage::{Shortage, StorageInput, StorageTask};
+use raft_kv_core::replica::{Effects, Replica};
 use raft_kv_core::wal::Snapshot;
 use std::time::Duration;
 
-/// A failed checkpoint is repeated after this many election timeouts.
-const RETRY_TIMEOUTS: u32 = 2;
-
-/// A purge asks for a checkpoint at least once in this many election timeouts.
-const PURGE_PAUSE_TIMEOUTS_MAX: u32 = 4;
+/// How many spare segments a node has, unless it has lent some.
+const SPARES: usize = 3;
 
 impl Sim {
-    /// The longest time that a checkpoint takes, or zero if they are not stored in the background.
+    /// The longest time that it takes to encode a clone of the store.
     pub(super) fn checkpoint_max(&self) -> Duration {
         let storage = self.options.storage.as_ref();
         let longest = storage.map(|storage| storage.checkpoint_max).unwrap_or_default();
         if self.is_recovering { longest.min(self.options.disk.sync_max) } else { longest }
     }
 
-    /// Takes the local snapshot out of the write in `effects`, to store it in the background.
-    pub(super) fn divert_checkpoint(&mut self, index: usize, effects: &mut Effects) {
-        let Some(write) = effects.write.as_mut() else { return };
-        if self.checkpoint_max().is_zero() {
-            return;
-        }
-        let checkpoints = &mut self.nodes[index].checkpoints;
-        let sometimes = &mut self.coverage.sometimes;
-        if write.installed.is_some() {
-            // A checkpoint in progress is older than the leader's snapshot, so it is never logged.
-            sometimes.hit_if(!checkpoints.is_idle(), Point::InstallDuringCheckpoint);
-            checkpoints.waiting = None;
-            if let Stage::Writing(_, key) = checkpoints.stage {
-                self.queue.cancel(Some(key));
-                checkpoints.stage = Stage::Idle;
+    /// Passes a report to a node. It processes that with its next inputs.
+    pub(super) fn report_storage(&mut self, index: usize, input: StorageInput) {
+        let node = &mut self.nodes[index];
+        if self.options.storage.is_some() {
+            node.receive(input.into());
+            if node.is_up() && !node.is_paused() {
+                self.schedule_run(index);
             }
-        } else if let Some(snapshot) = write.snapshot.take() {
-            let replaced = checkpoints.waiting.replace(snapshot);
-            sometimes.hit_if(replaced.is_some(), Point::CheckpointSkipped);
-            self.start_waiting_checkpoint(index);
+        } else if let Some(replica) = &mut node.replica {
+            // An input in the queue would change the runs that the page shows.
+            replica.step(node.clock.read(self.now), input.into());
         }
     }
 
-    fn start_waiting_checkpoint(&mut self, index: usize) {
-        let checkpoints = &mut self.nodes[index].checkpoints;
-        if checkpoints.is_idle()
-            && let Some(snapshot) = checkpoints.waiting.take()
-        {
-            self.write_checkpoint(index, snapshot, Duration::ZERO);
-        }
+    /// Takes the local snapshot out of the write in `effects`, if it is stored in the background.
+    pub(super) fn divert_checkpoint(&self, effects: &mut Effects) -> Option<Box<Snapshot>> {
+        self.options.storage.as_ref()?;
+        effects.write.as_mut()?.snapshot.take()
     }
 
-    fn write_checkpoint(&mut self, index: usize, snapshot: Box<Snapshot>, delay: Duration) {
-        let duration = self.storage_random.duration(Duration::ZERO, self.checkpoint_max());
-        let node = &mut self.nodes[index];
-        let key = self.queue.at(self.now + delay + duration, Event::CheckpointWritten(node.id));
-        node.checkpoints.stage = Stage::Writing(snapshot, key);
-    }
-
-    /// Logs the checkpoint whose files a node has written, or repeats it if that has failed.
-    pub(super) fn on_checkpoint_written(&mut self, id: NodeId) -> Check {
-        let index = self.index_of(id);
-        let stage = std::mem::replace(&mut self.nodes[index].checkpoints.stage, Stage::Logging);
-        let Stage::Writing(snapshot, _) = stage else {
-            unreachable!("the event is cancelled with its checkpoint")
-        };
-        let storage = self.options.storage.as_ref().filter(|_| !self.is_recovering);
-        let failure_ppm = storage.map_or(0, |storage| storage.checkpoint_failure_ppm);
-        let node = &mut self.nodes[index];
-        if node.disk_is_full || self.storage_random.chance(failure_ppm) {
-            self.coverage.sometimes.hit(Point::CheckpointFailed);
-            node.disk.fail_checkpoint(&snapshot);
-            let newest = node.checkpoints.waiting.take().unwrap_or(snapshot);
-            let delay = self.options.timing.election_timeout_max * RETRY_TIMEOUTS;
-            self.write_checkpoint(index, newest, delay);
-            return self.deliver(id, Input::Values(ValueInput::CheckpointFailed));
+    /// Executes the storage tasks in `effects`, and then begins the `checkpoint` of their write.
+    pub(super) fn execute_storage_tasks(
+        &mut self,
+        index: usize,
+        effects: &Effects,
+        checkpoint: Option<Box<Snapshot>>,
+    ) -> Check {
+        for task in &effects.storage {
+            self.execute_storage_task(index, *task)?;
         }
-        // Only the log has the compacted changes, until they are in undo files.
-        self.finish_undo_tasks(index);
-        self.checker.on_checkpoint_submitted(id, snapshot.meta.last);
-        self.append(index, Append::Checkpoint(snapshot));
+        let node = &self.nodes[index];
+        let stage = &node.checkpoints.stage;
+        let installs = effects.write.as_ref().is_some_and(|write| write.installed.is_some());
+        let has_old_state = !matches!(stage, Stage::Idle | Stage::Logging);
+        ensure(!installs || !has_old_state, Property::ValueFiles, || {
+            format!("node {} installs a snapshot beside the checkpoint of an older state", node.id)
+        })?;
+        let Some(snapshot) = checkpoint else { return Ok(()) };
+        ensure(matches!(stage, Stage::Idle | Stage::Failed(_)), Property::ValueFiles, || {
+            format!("node {} begins a checkpoint while another is in progress", node.id)
+        })?;
+        self.coverage
+            .sometimes
+            .hit_if(!node.checkpoints.is_idle(), Point::FailedCheckpointReplaced);
+        self.prepare_checkpoint(index, snapshot);
         Ok(())
     }
 
-    /// Lets a crash interrupt the checkpoint that a node is writing, if any.
+    fn execute_storage_task(&mut self, index: usize, task: StorageTask) -> Check {
+        let node = &mut self.nodes[index];
+        let id = node.id;
+        let checkpoints = &mut node.checkpoints;
+        match task {
+            StorageTask::CommitCheckpoint
+            | StorageTask::RetryCheckpoint
+            | StorageTask::DiscardCheckpoint => {
+                match (task, std::mem::take(&mut checkpoints.stage)) {
+                    (StorageTask::CommitCheckpoint, Stage::Prepared(snapshot)) => {
+                        self.commit_checkpoint(index, snapshot);
+                    }
+                    (StorageTask::RetryCheckpoint, Stage::Failed(snapshot)) => {
+                        self.prepare_checkpoint(index, snapshot);
+                    }
+                    (
+                        StorageTask::DiscardCheckpoint,
+                        Stage::Prepared(snapshot) | Stage::Failed(snapshot),
+                    ) => {
+                        self.coverage.sometimes.hit(Point::InstallDuringCheckpoint);
+                        node.disk.fail_checkpoint(&snapshot);
+                    }
+                    _ => {
+                        let facts = format!("node {id} orders {task:?} at the wrong stage");
+                        return Err(CheckFailure { property: Property::ValueFiles, facts });
+                    }
+                }
+            }
+            StorageTask::LendSpares(count) => {
+                self.coverage.sometimes.hit(Point::SparesLent);
+                checkpoints.lent_spares += count;
+                ensure(checkpoints.lent_spares < SPARES, Property::Bounds, || {
+                    format!("node {id} lends the last spare segment of its log")
+                })?;
+            }
+            StorageTask::EndLoan => checkpoints.lent_spares = 0,
+            StorageTask::StartSegment { purge } => self.append(index, Append::NewSegment(purge)),
+            StorageTask::FinishPurge { purge, .. } => self.begin_to_finish_purge(index, purge)?,
+            StorageTask::Hurry(_) => self.coverage.sometimes.hit(Point::CloneBecameCostly),
+        }
+        Ok(())
+    }
+
+    fn prepare_checkpoint(&mut self, index: usize, snapshot: Box<Snapshot>) {
+        let duration = self.storage_random.duration(Duration::ZERO, self.checkpoint_max());
+        let node = &mut self.nodes[index];
+        let key = self.queue.at(self.now + duration, Event::CheckpointWritten(node.id));
+        node.checkpoints.stage = Stage::Preparing(snapshot, key);
+    }
+
+    /// Reports that a node has written the files of its checkpoint, or has found no room for them.
+    pub(super) fn on_checkpoint_written(&mut self, id: NodeId) -> Check {
+        let index = self.index_of(id);
+        let node = &mut self.nodes[index];
+        let Stage::Preparing(snapshot, _) = std::mem::take(&mut node.checkpoints.stage) else {
+            unreachable!("the event is cancelled with its checkpoint")
+        };
+        let storage = self.options.storage.as_ref().filter(|_| !self.is_recovering);
+        let failure_ppm = match (node.disk_is_full, node.checkpoints.lent_spares) {
+            (false, _) => storage.map_or(0, |storage| storage.checkpoint_failure_ppm),
+            (true, 0) => 1_000_000,
+            (true, _) => 300_000,
+        };
+        if !self.storage_random.chance(failure_ppm) {
+            node.checkpoints.stage = Stage::Prepared(snapshot);
+            return self.deliver(id, StorageInput::CheckpointPrepared.into());
+        }
+        self.coverage.sometimes.hit(Point::CheckpointFailed);
+        node.disk.fail_checkpoint(&snapshot);
+        node.checkpoints.stage = Stage::Failed(snapshot);
+        let shortage = Shortage {
+            missing_bytes: self.storage_random.below(5 * MEASURED_SEGMENT_BYTES),
+            is_deleting: self.storage_random.chance(200_000),
+            spares: SPARES - node.checkpoints.lent_spares,
+        };
+        self.deliver(id, StorageInput::CheckpointFailed(shortage).into())
+    }
+
+    fn commit_checkpoint(&mut self, index: usize, snapshot: Box<Snapshot>) {
+        let node = &mut self.nodes[index];
+        // The directory of a full disk may have no room for the snapshot's name.
+        if node.disk_is_full && self.storage_random.chance(200_000) {
+            node.disk.fail_checkpoint(&snapshot);
+            return self.report_storage(index, StorageInput::CheckpointSkipped);
+        }
+        node.checkpoints.stage = Stage::Logging;
+        self.checker.on_checkpoint_submitted(node.id, snapshot.meta.last);
+        self.append(index, Append::Checkpoint(snapshot));
+    }
+
+    /// Lets a crash interrupt the checkpoint that a node has not logged yet, if any.
     pub(super) fn interrupt_checkpoint(&mut self, index: usize) {
         let node = &mut self.nodes[index];
-        if let Stage::Writing(snapshot, key) = std::mem::take(&mut node.checkpoints.stage) {
-            self.queue.cancel(Some(key));
-            node.disk.interrupt_checkpoint(snapshot);
+        match std::mem::take(&mut node.checkpoints.stage) {
+            Stage::Preparing(snapshot, key) => {
+                self.queue.cancel(Some(key));
+                node.disk.interrupt_checkpoint(snapshot);
+            }
+            Stage::Prepared(snapshot) => node.disk.interrupt_checkpoint(snapshot),
+            Stage::Idle | Stage::Failed(_) | Stage::Logging => {}
         }
     }
 
@@ -121,21 +193,10 @@ impl Sim {
         self.note_replaced_files(index, &checkpoint);
 
         let node = &mut self.nodes[index];
-        let last = checkpoint.snapshot.meta.last.index;
-        let files = checkpoint.snapshot.store.values().files().clone();
-        let purged = files.purged();
-        let input = Input::Values(ValueInput::Saved { last, files });
-        if self.options.storage.is_some() {
-            node.receive(input);
-        } else if let Some(replica) = &mut node.replica {
-            // An input in the queue would change the runs that the page shows.
-            replica.step(node.clock.read(self.now), input);
-        }
-        if node.checkpoints.purge.take_if(|purge| purge.index == purged).is_some() {
-            node.disk.record_purge(purged);
-        }
         node.checkpoints.stage = Stage::Idle;
-        self.start_waiting_checkpoint(index);
+        let files = checkpoint.snapshot.store.values().files().clone();
+        let first_segment = node.disk.first_live_segment();
+        self.report_storage(index, StorageInput::CheckpointCommitted { files, first_segment });
         Ok(())
     }
 
@@ -144,7 +205,7 @@ impl Sim {
         let Some(replica) = node.replica() else { return };
         let files = checkpoint.snapshot.store.values().files();
         let before = replica.store().values().files().iter().map(|(number, _)| number);
-        let is_gone = |number: &u64| files.iter().all(|(listed, _)| listed != *number);
+        let is_gone = |number: &u64| !files.contains(*number);
         let gone: Vec<u64> = before.filter(is_gone).collect();
         let was_corrupt = node.disk.bad_bytes.iter().any(|(file, _)| gone.contains(file));
         let is_repaired = was_corrupt && replica.store_status().values.corrupt_files > 0;
@@ -156,46 +217,44 @@ impl Sim {
     pub(super) fn check_awaited_checkpoint(&self, index: usize) -> Check {
         let node = &self.nodes[index];
         let may_be_answered =
-            !node.checkpoints.is_idle() || node.disk.has_writes_in_flight() || node.waiting() > 0;
-        let is_waiting = node.replica().is_some_and(Replica::awaits_checkpoint);
+            matches!(node.checkpoints.stage, Stage::Preparing(..) | Stage::Prepared(_))
+                || node.disk.has_writes_in_flight()
+                || node.waiting() > 0;
+        // The write that begins it may be held back.
+        let awaits_report =
+            |replica: &Replica| replica.awaits_checkpoint() && !replica.holds_writes();
+        let is_waiting = node.replica().is_some_and(awaits_report);
         ensure(may_be_answered || !is_waiting, Property::ValueFiles, || {
             format!("node {} waits for a checkpoint that is not in progress", node.id)
         })
     }
 
-    /// Begins the purge that a node has applied and logged, or reports that it is complete.
-    pub(super) fn follow_purge(&mut self, index: usize) {
-        let node = &mut self.nodes[index];
-        let Some(replica) = &node.replica else { return };
-        let wanted = replica.store().last_purge().index;
-        let is_known = wanted <= node.checkpoints.reported_purge
-            || node.checkpoints.purge.is_some_and(|purge| purge.index == wanted);
-        if is_known || wanted > replica.raft().log().durable() || node.disk_is_full {
-            return;
-        }
-        if wanted <= node.disk.purged() {
-            node.checkpoints.reported_purge = wanted;
-            node.receive(Input::Values(ValueInput::Purged(wanted)));
-            return self.schedule_run(index);
-        }
-        let purge = Purge { index: wanted, pause: self.options.timing.heartbeat_interval };
-        if node.checkpoints.purge.replace(purge).is_none() {
-            self.queue.at(self.now, Event::PollPurge(node.id, node.starts));
-        }
-        self.append(index, Append::NewSegment);
+    /// Reports the `segment` in which a node's log continues for a `purge`.
+    pub(super) fn report_segment(&mut self, index: usize, purge: Index, segment: u64) {
+        self.nodes[index].checkpoints.purge_segment = (purge, segment);
+        self.report_storage(index, StorageInput::SegmentStarted { purge, segment });
     }
 
-    /// Asks for checkpoints, with growing pauses, until one has completed the node's purge.
-    pub(super) fn poll_purge(&mut self, id: NodeId, start: u64) -> Check {
-        let index = self.index_of(id);
+    fn begin_to_finish_purge(&mut self, index: usize, purge: Index) -> Check {
         let node = &mut self.nodes[index];
-        let is_idle = node.checkpoints.is_idle();
-        let Some(purge) = node.checkpoints.purge.as_mut().filter(|_| node.starts == start) else {
-            return Ok(());
-        };
-        self.queue.at(self.now + purge.pause, Event::PollPurge(id, start));
-        let pause_max = self.options.timing.election_timeout_max * PURGE_PAUSE_TIMEOUTS_MAX;
-        purge.pause = pause_max.min(purge.pause * 2);
-        if is_idle { self.deliver(id, Input::Values(ValueInput::CheckpointNeeded)) } else { Ok(()) }
+        node.checkpoints.finishing_purge = Some(purge);
+        node.disk.retire(&mut self.coverage.sometimes);
+        let (started_for, first_clean) = node.checkpoints.purge_segment;
+        let is_retired = started_for >= purge && node.disk.first_live_segment() >= first_clean;
+        ensure(is_retired, Property::ValueFiles, || {
+            format!("node {} finishes a purge, but still needs a segment from before it", node.id)
+        })
+    }
+
+    /// Records a node's purge as complete, once it has deleted the last segment from before.
+    pub(super) fn finish_purge(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        let (_, first_clean) = node.checkpoints.purge_segment;
+        let is_clean = |_: &mut Index| !node.disk.has_retired_before(first_clean);
+        if let Some(purge) = node.checkpoints.finishing_purge.take_if(is_clean) {
+            self.coverage.sometimes.hit(Point::PurgeCompleted);
+            node.disk.record_purge(purge);
+            self.report_storage(index, StorageInput::PurgeComplete(purge));
+        }
     }
 }

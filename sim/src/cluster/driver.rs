@@ -9,6 +9,7 @@ use crate::queue::Event;
 use crate::random::mix;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
+use crate::workload::access::login_setup;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::fair::{Holder, Share};
 use raft_kv_core::id::NodeId;
@@ -49,7 +50,7 @@ impl Sim {
     /// Processes some or all of the node's queued inputs, then its timer if `wake` is set.
     pub(super) fn run(&mut self, index: usize, wake: bool) -> Check {
         if self.is_recovering {
-            self.nodes[index].disk.end_shortages();
+            self.end_disk_shortage(index);
             self.report_limits(index);
         }
         self.retain_log(index);
@@ -62,6 +63,9 @@ impl Sim {
             let period = self.now.0 / WALL_CLOCK_JUMP_US;
             let ahead = mix(self.options.seed ^ mix(node.id.0) ^ period) % (2 * WALL_CLOCK_JUMP_US);
             replica.step(now, Input::WallClock(UnixTime(self.now.0 + ahead)));
+        }
+        if let Some(replica) = node.replica.as_mut().filter(|replica| replica.needs_token_key()) {
+            replica.step(now, Input::Login(login_setup(node.id, now)));
         }
         let waiting = node.waiting();
         let count = if !wake && self.random.chance(self.options.partial_batch_ppm) {
@@ -91,7 +95,7 @@ impl Sim {
         }
         self.execute_effects(index, Replica::effects_within)?;
         self.check_awaited_checkpoint(index)?;
-        self.follow_purge(index);
+        self.finish_purge(index);
         self.resync_if_needed(index)?;
         self.enlarge_if_refused(index)?;
         self.replace_if_superseded(index)
@@ -107,14 +111,14 @@ impl Sim {
         let now = node.time(self.now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
         let mut effects = take(replica, now, &mut node.memory);
-        while replica.defragment(!node.checkpoints.is_idle()) {}
+        while replica.defragment() {}
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
             recorder.add(index, &effects);
         }
         self.report(index);
         self.trigger_on_effects(self.nodes[index].id, &effects);
-        self.divert_checkpoint(index, &mut effects);
+        let checkpoint = self.divert_checkpoint(&mut effects);
         let Some(replica) = &self.nodes[index].replica else { return Ok(()) };
         let id = self.nodes[index].id;
         for event in &effects.events {
@@ -148,6 +152,8 @@ impl Sim {
         self.counters.commits = self.checker.committed().0;
         self.coverage.on_step(&self.nodes, id, self.network.has_cuts(), &effects);
         self.nodes[index].disk.note_commit(self.now, commit);
+        self.execute_storage_tasks(index, &effects, checkpoint)?;
+        self.check_pace(index, effects.write.as_ref())?;
         if let Some(write) = effects.write {
             self.append(index, Append::Write(Box::new(write)));
         }
@@ -315,6 +321,9 @@ impl Sim {
             batch.checkpoint.map_or(Ok(()), |last| self.checker.on_checkpoint_logged(id, last))?;
         }
         self.report_checkpoint(index)?;
+        if let Some((purge, segment)) = batch.new_segment {
+            self.report_segment(index, purge, segment);
+        }
         self.begin_sync(index);
         // Waking the replica is harmless, and lets it see the report of the checkpoint.
         self.deliver(id, batch.write.map_or(Input::Wake, Input::Persisted))

@@ -8,7 +8,8 @@ use crate::sometimes::Point;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::ChunkRequest;
-use raft_kv_core::replica::{Fetch, Fetched, Input, LogRead, ValueInput};
+use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
+use raft_kv_core::replica::{Fetch, Fetched, Input, LogRead};
 use raft_kv_core::wal::LogRange;
 use raft_kv_core::wal::snapshot::Encoder;
 use std::time::Duration;
@@ -63,11 +64,12 @@ impl Sim {
                         node.spooled_at.get_or_insert(last.index);
                     }
                     Err(corruption) => {
-                        node.receive(Input::Values(ValueInput::Corrupt(corruption)));
+                        node.receive(Input::Storage(StorageInput::Corruption(corruption)));
                         node.receive(Input::Fetched(Fetched::SpoolLost(last)));
                         self.schedule_run(index);
                     }
                 }
+                self.hold_clone(index, CloneHolder::Transfer(last));
             }
             Fetch::Discard(last) => drop(node.spools.remove(&last)),
             Fetch::Entries(_) | Fetch::Chunk(_) => {

@@ -325,6 +325,9 @@ fn check_storage_settled(node: &Node) -> Check {
     ensure(node.checkpoints.is_idle(), Property::ValueFiles, || {
         format!("node {id} never stops taking checkpoints")
     })?;
+    ensure(node.checkpoints.lent_spares == 0, Property::Bounds, || {
+        format!("node {id} never takes back the spare segments that it has lent")
+    })?;
     ensure(!replica.store_status().values.is_purging, Property::ValueFiles, || {
         format!("node {id} never completes the purge of {:?}", replica.store().last_purge())
     })?;

@@ -12,7 +12,8 @@ use crate::node::Node;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::replica::{Input, ValueInput};
+use raft_kv_core::replica::Input;
+use raft_kv_core::replica::storage::StorageInput;
 use raft_kv_core::values::CorruptFile;
 
 /// The repair may take this many recovery periods. A request to each member that is gone has to
@@ -62,7 +63,7 @@ impl Sim {
         self.nodes[index].disk.bad_bytes = BadBytes::from([(file, MISSING)]);
         self.checker.on_corrupt_value_file(id);
         self.coverage.sometimes.hit(Point::RepairDrillStarted);
-        self.deliver(id, Input::Values(ValueInput::Corrupt(CorruptFile { file })))?;
+        self.deliver(id, Input::Storage(StorageInput::Corruption(CorruptFile { file })))?;
         Ok(true)
     }
 

@@ -11,6 +11,7 @@ use crate::faults::Command;
 use crate::sometimes::Point;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::replica::Job;
+use raft_kv_core::replica::JobKind;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ impl Sim {
     pub(super) fn draw_end_of_job(&mut self, index: usize, job: &Job) -> Instant {
         let storage = self.options.storage.as_ref().filter(|_| !self.is_recovering);
         let node = self.nodes[index].id;
-        let is_cold_read = job.kind() == "load";
+        let is_cold_read = job.kind() == JobKind::Load;
         let factor = if is_cold_read { COLD_READ_FACTOR } else { 1 };
         let ppm = storage.map_or(0, |storage| storage.slow_job_ppm.saturating_mul(factor));
         let is_free = self.stalled_job.is_none_or(|stalled| stalled.ends_at < self.now);

@@ -14,13 +14,11 @@ use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::Config;
 use raft_kv_core::id::{Index, NodeId, Process};
 use raft_kv_core::raft::{Configuration, Durable, LogSize, Profile};
-use raft_kv_core::replica::{Input, Replica, UndoInput};
+use raft_kv_core::replica::storage::{StorageInput, UndoInput};
+use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::store::undo::{UndoHistory, UndoTask};
 use raft_kv_core::wal::{ReplayError, Snapshot};
 use std::time::Duration;
-
-/// What a starting node measures of its disk for the undo files, in bytes: plenty.
-const UNDO_DISK_BYTES: u64 = 1 << 40;
 
 /// How a starting node applies the committed entries that follow its snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +37,7 @@ struct Prepared {
     snapshot: Option<Snapshot>,
     /// The committed entries that this state includes, although no stored snapshot does.
     skipped: LogSize,
-    undo_inputs: Vec<UndoInput>,
+    storage_inputs: Vec<StorageInput>,
 }
 
 impl Sim {
@@ -86,7 +84,7 @@ impl Sim {
             durable,
             snapshot,
             skipped: LogSize::default(),
-            undo_inputs: undo.clone().map(opening_inputs).unwrap_or_default(),
+            storage_inputs: self.opening_inputs(index, undo.clone()),
         };
         if replay == Replay::WhileLoading {
             match self.rebuild_state(index, &mut prepared, undo) {
@@ -102,6 +100,14 @@ impl Sim {
             }
         }
         self.restore_replica(index, prepared)
+    }
+
+    /// What a node tells its replica about its disk and about the `undo` history that it has
+    /// opened.
+    fn opening_inputs(&mut self, index: usize, undo: Option<UndoHistory>) -> Vec<StorageInput> {
+        let opened = undo.map(|history| StorageInput::Undo(UndoInput::Opened(history.into())));
+        let purged = StorageInput::PurgeComplete(self.nodes[index].disk.purged());
+        opened.into_iter().chain([purged]).chain(self.measure_disk(index)).collect()
     }
 
     /// Opens the log for writing, counts the start, and checks what the node has recovered.
@@ -179,7 +185,9 @@ impl Sim {
         let mut save = |write| {
             sometimes.hit(Point::UndoWrittenAtStart);
             let (_, disk) = node.undo.as_mut().expect("the node has an undo history");
-            prepared.undo_inputs.extend(disk.execute(UndoTask::Write(Box::new(write)), sometimes));
+            prepared
+                .storage_inputs
+                .extend(disk.execute(UndoTask::Write(Box::new(write)), sometimes));
         };
         let stored = prepared.snapshot.take().unwrap_or_else(|| {
             // These members may know each other's incarnations from the start. Then no entry admits
@@ -198,7 +206,7 @@ impl Sim {
 
     /// Creates the replica, gives it the inputs of a start, and lets it take its first step.
     fn restore_replica(&mut self, index: usize, prepared: Prepared) -> Check {
-        let Prepared { config, durable, snapshot, skipped, undo_inputs } = prepared;
+        let Prepared { config, durable, snapshot, skipped, storage_inputs } = prepared;
         let node = &mut self.nodes[index];
         let is_checked = self.violation.is_none();
         if is_checked && let Some(Snapshot { meta, store }) = &snapshot {
@@ -213,7 +221,7 @@ impl Sim {
         let mut replica = Replica::restore(config, durable, silent_since)
             .map_err(|error| cannot_load(node.id, error))?;
         replica.set_skipped(skipped);
-        undo_inputs.into_iter().for_each(|input| replica.step(silent_since, Input::Undo(input)));
+        storage_inputs.into_iter().for_each(|input| replica.step(silent_since, Input::from(input)));
         if self.options.has_profiles {
             let generation = if self.options.profiles_change { node.starts / 2 } else { 0 };
             let name = format!("start-{generation}");
@@ -260,12 +268,6 @@ impl Sim {
             node.load(self.now);
         }
     }
-}
-
-/// What a node tells its replica about the undo history that it has opened.
-fn opening_inputs(history: UndoHistory) -> Vec<UndoInput> {
-    let space = UndoInput::Space { disk_bytes: UNDO_DISK_BYTES, available_bytes: UNDO_DISK_BYTES };
-    vec![UndoInput::Opened(history.into()), space]
 }
 
 /// The failure of a node that cannot load a state from an intact disk.

@@ -3,12 +3,16 @@
 use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
 use crate::node::Node;
-use crate::options::{Resource, StorageEvent};
+use crate::options::{Resource, StorageEvent, StorageOptions};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::api::{Caller, Write};
-use raft_kv_core::replica::{DiskCapacity, Input, Replica, ValueInput};
+use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
+use raft_kv_core::replica::{Input, Replica};
 use std::time::Duration;
+
+/// What every disk can hold once the faults have ended.
+const LIFTED_BYTES: u64 = 1 << 40;
 
 impl Sim {
     /// Tells a node its own limits, and the memory of the running nodes, as their hellos would.
@@ -22,26 +26,46 @@ impl Sim {
             let configuration = replica.raft().configuration();
             let lift = |id| Input::Capacity(id, configuration.incarnation_of(id), u64::MAX);
             inputs.extend(self.nodes.iter().map(|peer| lift(peer.id)));
-            inputs.push(Input::DiskCapacity(DiskCapacity { size: u64::MAX, available: u64::MAX }));
+            inputs.push(
+                StorageInput::Capacity(DiskCapacity {
+                    size: LIFTED_BYTES,
+                    available: LIFTED_BYTES,
+                })
+                .into(),
+            );
             inputs.push(Input::Quota(None));
         } else {
-            let lacks = |node: &Node, resource| {
-                node.is_undersized && storage.replacements_lack == Some(resource)
-            };
             for peer in self.nodes.iter().filter(|peer| peer.is_up()) {
-                let divisor = if lacks(peer, Resource::Memory) { 2 } else { 1 };
+                let divisor = if lacks(storage, peer, Resource::Memory) { 2 } else { 1 };
                 let memory_bytes = storage.memory_of(peer.id) / divisor;
                 inputs.push(Input::Capacity(peer.id, peer.incarnation(), memory_bytes));
             }
-            let size = storage.disk_bytes / if lacks(node, Resource::Disk) { 8 } else { 1 };
-            let available = size - size / 8 * node.disk_eighths_taken;
-            inputs.push(Input::DiskCapacity(DiskCapacity { size, available }));
+            inputs.push(StorageInput::Capacity(disk_capacity(storage, node)).into());
             inputs.push(Input::Quota(storage.quota_of(node.id)));
         }
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
         if let Some(replica) = &mut node.replica {
             inputs.into_iter().for_each(|input| replica.step(now, input));
+        }
+    }
+
+    /// Measures a node's disk. The playground does not.
+    pub(super) fn measure_disk(&mut self, index: usize) -> Option<StorageInput> {
+        let node = &mut self.nodes[index];
+        let DiskCapacity { size, available } = disk_capacity(self.options.storage.as_ref()?, node);
+        let (_, disk) = node.undo.as_mut()?;
+        disk.available_bytes = (available < size && !self.is_recovering).then_some(available);
+        Some(disk.measure())
+    }
+
+    /// Gives a node back the space that other programs have taken, because the faults have ended.
+    pub(super) fn end_disk_shortage(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        node.disk.end_shortages();
+        if node.undo.as_ref().is_some_and(|(_, disk)| disk.available_bytes.is_some()) {
+            let measured = self.measure_disk(index);
+            self.nodes[index].receive(measured.expect("the node has a disk to measure").into());
         }
     }
 
@@ -95,13 +119,25 @@ impl Sim {
                 node.is_short_of_memory = !node.is_short_of_memory;
                 let room = if node.is_short_of_memory { 0 } else { u64::MAX };
                 self.coverage.sometimes.hit(Point::CacheEmptied);
-                self.deliver(id, Input::Values(ValueInput::CacheRoom(room)))
+                self.deliver(id, Input::Storage(StorageInput::CacheRoom(room)))
             }
             StorageEvent::DiskShortage => {
-                node.disk_eighths_taken = self.storage_random.pick(&[0, 1, 4]);
-                self.report_limits(index);
-                Ok(())
+                node.disk_eighths_taken = Some(self.storage_random.pick(&[0, 1, 4]));
+                self.measure_disk(index).map_or(Ok(()), |space| self.deliver(id, space.into()))
             }
         }
     }
+}
+
+/// Whether `node` has replaced a lost one on a machine with too little of this `resource`.
+fn lacks(storage: &StorageOptions, node: &Node, resource: Resource) -> bool {
+    node.is_undersized && storage.replacements_lack == Some(resource)
+}
+
+/// How much data the disk of `node` can hold while there are faults.
+fn disk_capacity(storage: &StorageOptions, node: &Node) -> DiskCapacity {
+    let size = storage.disk_bytes / if lacks(storage, node, Resource::Disk) { 8 } else { 1 };
+    // Disks that differ make the limit depend on the quorum.
+    let initial = if storage.has_short_disks { node.id.0 % 2 } else { 0 };
+    DiskCapacity { size, available: size - size / 8 * node.disk_eighths_taken.unwrap_or(initial) }
 }

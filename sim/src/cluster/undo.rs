@@ -8,7 +8,7 @@ use crate::undo::UndoDisk;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::Event as RaftEvent;
 use raft_kv_core::replica::{Effects, Input};
-use raft_kv_core::store::undo::UndoHistory;
+use raft_kv_core::store::undo::{UndoHistory, UndoTask};
 use std::time::Duration;
 
 /// The probability that the history is compared with the model after a node's step.
@@ -25,29 +25,23 @@ impl Sim {
         node.undo.get_or_insert_with(new).1.open(log_end, &mut self.coverage.sometimes)
     }
 
-    /// Queues the undo tasks in `effects`. A snapshot that is part of their write makes them all
-    /// finish at once.
+    /// Queues the undo tasks in `effects`.
     pub(super) fn start_undo_tasks(&mut self, index: usize, effects: &mut Effects) {
-        let node = &mut self.nodes[index];
-        let Some((_, undo)) = &mut node.undo else { return };
+        let Some((_, undo)) = &mut self.nodes[index].undo else { return };
         let was_idle = undo.tasks.is_empty();
         undo.tasks.extend(effects.undo.drain(..));
-        if effects.write.as_ref().is_some_and(|write| write.snapshot.is_some()) {
-            self.finish_undo_tasks(index);
-        } else if was_idle {
+        if was_idle {
             self.schedule_undo_task(index);
         }
-    }
-
-    /// Executes all of a node's undo tasks, because it is about to log a checkpoint.
-    pub(super) fn finish_undo_tasks(&mut self, index: usize) {
-        while self.execute_undo_task(index) {}
     }
 
     fn schedule_undo_task(&mut self, index: usize) {
         let longest = self.checkpoint_max().max(self.options.disk.sync_max);
         let node = &mut self.nodes[index];
         if let Some((_, undo)) = node.undo.as_mut().filter(|(_, undo)| !undo.tasks.is_empty()) {
+            // Only a write waits for the disk.
+            let is_write = matches!(undo.tasks.front(), Some(UndoTask::Write(_)));
+            let longest = if is_write { longest } else { self.options.disk.sync_max };
             let latency = undo.random.duration(Duration::ZERO, longest);
             self.queue.at(self.now + latency, Event::UndoDone(node.id, node.starts));
         }
@@ -62,20 +56,18 @@ impl Sim {
         }
     }
 
-    /// Returns whether there was a task.
-    fn execute_undo_task(&mut self, index: usize) -> bool {
+    fn execute_undo_task(&mut self, index: usize) {
         let (bad_bytes, node) = (self.bad_bytes_of(index), &mut self.nodes[index]);
-        let Some((_, undo)) = &mut node.undo else { return false };
-        let Some(task) = undo.tasks.pop_front() else { return false };
+        let Some((_, undo)) = &mut node.undo else { return };
+        let Some(task) = undo.tasks.pop_front() else { return };
         undo.is_full = node.disk_is_full;
         for input in with_bad_bytes(bad_bytes, || undo.execute(task, &mut self.coverage.sometimes))
         {
-            node.receive(Input::Undo(input));
+            node.receive(Input::from(input));
         }
         if node.waiting() > 0 && !node.is_paused() {
             self.schedule_run(index);
         }
-        true
     }
 
     /// Checks that a node has lost no history without a cause, and has none that it must not keep.

@@ -7,7 +7,9 @@ use crate::cluster::fault_atlas::Loss;
 use crate::disk::{BadBytes, MISSING, lacks_a_file, with_bad_bytes};
 use crate::sometimes::Point;
 use raft_kv_core::error::Error;
-use raft_kv_core::replica::{Effects, Input, Job, Replica, ValueInput};
+use raft_kv_core::id::Ticket;
+use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
+use raft_kv_core::replica::{Effects, Input, Job, JobKind, Replica};
 use raft_kv_core::request::Wait;
 use raft_kv_core::store::undo::MemoryDirectory;
 
@@ -27,10 +29,10 @@ impl Sim {
             self.corrupt_value_file(index);
         }
         let point = match job.kind() {
-            "load" => Some(Point::ColdRead),
-            "watch load" => Some(Point::ColdWatch),
-            "scrub" => Some(Point::ValuesScrubbed),
-            "copy" => Some(Point::ValueCopied),
+            JobKind::Load => Some(Point::ColdRead),
+            JobKind::WatchLoad => Some(Point::ColdWatch),
+            JobKind::Scrub => Some(Point::ValuesScrubbed),
+            JobKind::Copy => Some(Point::ValueCopied),
             _ => None,
         };
         point.into_iter().for_each(|point| self.coverage.sometimes.hit(point));
@@ -73,15 +75,20 @@ impl Sim {
     /// Reads all values from a clone of a node's state, as a backup does, and reports any
     /// corruption.
     pub(super) fn back_up_values(&mut self, index: usize) -> Check {
+        let id = Ticket(self.now.0);
+        let replica = self.nodes[index].replica.as_mut();
+        let Some(snapshot) = replica.and_then(|replica| replica.clone_for_backup(id)) else {
+            return Ok(());
+        };
+        self.hold_clone(index, CloneHolder::Backup(id));
         let node = &self.nodes[index];
-        let Some(snapshot) = node.replica().and_then(Replica::clone_state) else { return Ok(()) };
         let Err(corruption) = with_bad_bytes(self.bad_bytes_of(index), || {
             snapshot.store.values().verify(&snapshot.store.live_values())
         }) else {
             return Ok(());
         };
         self.checker.check_corruption(node.id)?;
-        self.deliver(node.id, Input::Values(ValueInput::Corrupt(corruption)))
+        self.deliver(node.id, Input::Storage(StorageInput::Corruption(corruption)))
     }
 
     /// Whether a node has started without one of its value files, and has not repaired it yet.

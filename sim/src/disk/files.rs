@@ -6,7 +6,7 @@ use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{EntryId, Index};
-use raft_kv_core::replica::flush_values;
+use raft_kv_core::replica::storage::flush_values;
 use raft_kv_core::values::FileSet;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{self, Op, ReplayError, SEGMENT_HEADER_BYTES, Snapshot};
@@ -29,9 +29,7 @@ pub(super) struct Files {
     pub(super) received: Vec<Bytes>,
     pub(super) spares: Vec<Pages>,
     pub(super) values: ValueFiles,
-    /// The files of the running node's latest checkpoint.
-    pub(super) saved: Option<FileSet>,
-    /// That checkpoint, until the node is told of it.
+    /// The running node's latest checkpoint, until the node is told of it.
     pub(super) unreported: Option<Checkpoint>,
     /// Whether the faults have ended, so that no checkpoint is short of space.
     pub(super) always_has_room: bool,
@@ -121,7 +119,6 @@ impl Files {
     /// Writes the value files for a local snapshot. While there are faults, every other one has
     /// little room for rewrites. Returns whether this one had enough.
     pub(super) fn flush_values(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
-        self.saved.iter().for_each(|files| store.values_mut().adopt_files(files.clone()));
         let has_room = self.always_has_room || meta.last.index.0.is_multiple_of(2);
         let free_bytes =
             if has_room { u64::MAX } else { store.footprint().checkpoint_bytes() + 1_000 };
@@ -133,7 +130,7 @@ impl Files {
         match op {
             Op::StoreSnapshot(mut snapshot) => {
                 let had_room = self.flush_values(&mut snapshot);
-                let files = self.saved.insert(snapshot.store.values().files().clone());
+                let files = snapshot.store.values().files();
                 self.values.on_stored(files);
                 let snapshot: Arc<Snapshot> = snapshot.into();
                 self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.clone()));

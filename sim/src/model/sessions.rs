@@ -69,7 +69,7 @@ impl Sessions {
 }
 
 /// Attempts to enable authentication differ in their token keys.
-fn is_retry(first: &Write, second: &Write) -> bool {
+pub(crate) fn is_retry(first: &Write, second: &Write) -> bool {
     first == second
         || [first, second].iter().all(|it| matches!(it, Write::Auth(AuthChange::Enable { .. })))
 }

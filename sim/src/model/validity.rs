@@ -229,9 +229,9 @@ impl<'a> Review<'a> {
     /// Empty names and ranges are judged when the change is applied.
     fn auth_change(&mut self, change: &AuthChange) {
         let (names, keys) = match change {
-            AuthChange::Enable { token_key } | AuthChange::SupplyTokenKey { token_key } => {
-                (vec![token_key.expose().len()], None)
-            }
+            // The node replaces the key.
+            AuthChange::Enable { .. } => (Vec::new(), None),
+            AuthChange::SupplyTokenKey { token_key } => (vec![token_key.expose().len()], None),
             AuthChange::Disable => (vec![], None),
             AuthChange::AddUser { user, password_hash: hash }
             | AuthChange::SetPassword { user, password_hash: hash } => {

@@ -63,6 +63,7 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         },
         paced_bytes_min: default.paced_bytes_min,
         scrub_pause_min: default.scrub_pause_min,
+        checkpoint_retry_pause: default.checkpoint_retry_pause,
     }
 }
 

@@ -23,6 +23,8 @@ pub struct StorageOptions {
     pub disk_bytes: u64,
     /// Whether the nodes have quotas. Each has a slightly different one.
     pub has_quotas: bool,
+    /// Whether other programs have taken a part of every other disk from the start.
+    pub has_short_disks: bool,
     /// The longest time that a checkpoint takes in the background, as in a real node. With zero, it
     /// is part of the log write that asks for it, which the core allows too.
     pub checkpoint_max: Duration,
@@ -103,11 +105,13 @@ impl Options {
         ];
         let chosen = groups.into_iter().filter(|_| random.chance(event_ppm));
         let events = chosen.flatten().copied().collect();
+        self.limits.checkpoint_retry_pause = timeout;
         let is_tight = memory_bytes < ROOMY_BYTES;
         self.storage = Some(StorageOptions {
             memory_bytes,
             disk_bytes: memory_bytes / 8 * random.pick(&[8, 9, 12, 64]),
             has_quotas: is_tight && self.store().is_some() && random.chance(250_000),
+            has_short_disks: random.chance(300_000),
             checkpoint_max,
             checkpoint_failure_ppm: random.pick(&[0, 0, 100_000]),
             slow_job_ppm: random.pick(&[0, 0, 0, 30_000]),

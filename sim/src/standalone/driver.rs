@@ -6,6 +6,7 @@ use crate::options::{FuzzOptions, ROOMY_BYTES, limits};
 use crate::random::{Random, mix};
 use crate::sometimes::{Point, Sometimes};
 use crate::undo::UndoDisk;
+use crate::workload::access::login_setup;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::api::{CLUSTER_VERSION_MAX, Caller, WatchRequest};
 use raft_kv_core::config::{Config, Extensions, Timing};
@@ -13,7 +14,8 @@ use raft_kv_core::error::Error;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::{Configuration, Durable, HardState, Member};
-use raft_kv_core::replica::{DiskCapacity, Input, Replica, UndoInput, ValueInput, flush_values};
+use raft_kv_core::replica::storage::{DiskCapacity, StorageInput, UndoInput, flush_values};
+use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::{Instant, UnixTime};
@@ -107,12 +109,13 @@ impl<'a> Driver<'a> {
             })?;
         self.replica.step(self.now, Input::SupportedVersion(NODE, self.cluster_version_max));
         if let Some(history) = self.undo.open(self.replica.applied_index(), &mut self.sometimes) {
-            self.replica.step(self.now, Input::Undo(UndoInput::Opened(history.into())));
+            self.replica.step(self.now, Input::from(UndoInput::Opened(history.into())));
         }
         let memory_bytes = self.capacity_bytes;
         let size = memory_bytes + memory_bytes / 8;
         self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, memory_bytes));
-        self.replica.step(self.now, Input::DiskCapacity(DiskCapacity { size, available: size }));
+        self.replica
+            .step(self.now, StorageInput::Capacity(DiskCapacity { size, available: size }).into());
         self.replica.step(self.now, Input::Quota(self.quota_bytes));
         if let Some(snapshot) = snapshot {
             self.replica.step(self.now, Input::SnapshotLoaded(Box::new(snapshot)));
@@ -207,8 +210,11 @@ impl<'a> Driver<'a> {
     pub(super) fn settle(&mut self) -> Check {
         self.checker.on_true_time(self.now);
         for _ in 0..STEPS_MAX {
+            if self.replica.needs_token_key() {
+                self.replica.step(self.now, Input::Login(login_setup(NODE, self.now)));
+            }
             let mut effects = self.replica.effects();
-            while self.replica.defragment(false) {}
+            while self.replica.defragment() {}
             for (ticket, response) in &effects.reply {
                 (self.trace)(format_args!("{}  {ticket} gets {response:?}", self.now));
                 // The checker accepts these errors, but here only backpressure has a cause.
@@ -230,7 +236,7 @@ impl<'a> Driver<'a> {
             let mut inputs = Vec::new();
             for task in effects.undo {
                 let reports = self.undo.execute(task, &mut self.sometimes);
-                inputs.extend(reports.into_iter().map(Input::Undo));
+                inputs.extend(reports.into_iter().map(Input::from));
             }
             inputs.extend(
                 effects.jobs.into_iter().map(|it| Input::JobDone(it.run(&self.undo.files))),
@@ -238,11 +244,12 @@ impl<'a> Driver<'a> {
             if let Some(write) = effects.write {
                 self.checker.on_sync(NODE, write.seq)?;
                 inputs.push(Input::Persisted(write.seq));
-                if let Some(Snapshot { meta, mut store }) = write.snapshot.map(|it| *it) {
+                if let Some(Snapshot { mut store, .. }) = write.snapshot.map(|snapshot| *snapshot) {
                     flush_values(&mut store, &mut self.values, u64::MAX)
                         .expect("the disk has space");
-                    let (last, files) = (meta.last.index, store.values().files().clone());
-                    inputs.push(Input::Values(ValueInput::Saved { last, files }));
+                    let files = store.values().files().clone();
+                    inputs
+                        .push(StorageInput::CheckpointCommitted { files, first_segment: 0 }.into());
                 }
             }
             inputs.extend((self.replica.deadline() <= self.now).then_some(Input::Wake));

@@ -7,7 +7,10 @@ use raft_kv_core::api::{
     Access, AuthChange, AuthQuery, Caller, KeyRange, Name, Permission, ROOT, Secret,
 };
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::replica::LoginSetup;
 use raft_kv_core::store::auth::Auth;
+use raft_kv_core::time::Instant;
 
 /// Returns a caller. A token may be outdated, because `auth` is what some node has applied.
 pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {
@@ -24,6 +27,20 @@ pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {
     // No token is valid while authentication is off.
     let has_token = auth.is_enabled() || random.below(8) == 0;
     Caller::User { name, password_revision: random.pick(&choices).filter(|_| has_token) }
+}
+
+/// The key for tokens that a client proposes when it turns authentication on. No node may use it.
+pub(crate) const CLIENT_TOKEN_KEY: &str = "chosen by a client";
+
+/// Whether a certificate can name a user at `node`. If not, root needs a password there.
+pub(crate) fn accepts_certificates(node: NodeId) -> bool {
+    !node.0.is_multiple_of(4)
+}
+
+/// What the driver of `node` tells its replica at `now` about logging in.
+pub(crate) fn login_setup(node: NodeId, now: Instant) -> LoginSetup {
+    let token_key = Secret::new(format!("chosen by node {node} at {now}"));
+    LoginSetup { token_key, accepts_certificates: accepts_certificates(node) }
 }
 
 /// The caller with an administrator's certificate.
@@ -49,7 +66,7 @@ pub(crate) fn setup() -> Vec<AuthChange> {
             permission: Permission { access, keys },
         }));
     }
-    changes.push(AuthChange::Enable { token_key: Secret::new("key") });
+    changes.push(AuthChange::Enable { token_key: Secret::new(CLIENT_TOKEN_KEY) });
     changes
 }
 

@@ -10,6 +10,7 @@ use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Config;
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket, WriteSeq};
 use raft_kv_core::raft::{Durable, Entry, Member};
+use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
 use raft_kv_core::replica::{Envelope, Fetch, Fetched, Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::time::Instant;
@@ -151,10 +152,11 @@ impl<S: Storage> Node<S> {
     pub fn fetch(&mut self, now: Instant, fetch: Fetch) {
         let fetched = match fetch {
             Fetch::Entries(read) => Fetched::Entries(read, self.storage.read_log(read.range)),
-            Fetch::Spool(it) => {
-                return drop(
-                    self.spools.insert(it.meta.last, snapshot::encode(&it.meta, &it.store)),
-                );
+            Fetch::Spool(spooled) => {
+                let last = spooled.meta.last;
+                self.spools.insert(last, snapshot::encode(&spooled.meta, &spooled.store));
+                let released = StorageInput::CloneReleased(CloneHolder::Transfer(last));
+                return self.running().step(now, released.into());
             }
             Fetch::Discard(last) => return drop(self.spools.remove(&last)),
             Fetch::Chunk(request) => {
@@ -168,13 +170,19 @@ impl<S: Storage> Node<S> {
         self.running().step(now, Input::Fetched(fetched));
     }
 
-    /// Makes up to `count` of the oldest writes durable, without telling the replica. Returns the
-    /// last of them.
+    /// Makes up to `count` of the oldest writes durable, and returns the last of them. The replica
+    /// is told only of the checkpoints among them.
     pub fn sync(&mut self, count: usize) -> Option<WriteSeq> {
         let mut last = None;
         for write in self.unsynced.drain(..count.min(self.unsynced.len())) {
             last = Some(write.seq);
+            let files = write.snapshot.as_ref().map(|taken| taken.store.values().files().clone());
             self.storage.write(write);
+            if let (Some(files), Some(replica)) = (files, &mut self.replica) {
+                // A replica's time never goes back, so this leaves it as it is.
+                let committed = StorageInput::CheckpointCommitted { files, first_segment: 0 };
+                replica.step(Instant(0), committed.into());
+            }
         }
         last
     }

@@ -21,7 +21,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The progress of the scrubbing.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Scrubber {
+pub(in crate::replica) struct Scrubber {
     /// Where the next step begins.
     cursor: ScrubPosition,
     /// The steps of this pass so far.
@@ -33,7 +33,7 @@ pub(super) struct Scrubber {
 
 impl Scrubber {
     /// The next step, if it is due. Heartbeats wake a node often enough for this.
-    pub(super) fn poll(&mut self, state: &State) -> Option<Scrub> {
+    pub(in crate::replica) fn poll(&mut self, state: &State) -> Option<Scrub> {
         if self.is_running || self.due_at.is_some_and(|at| state.now < at) {
             return None;
         }
@@ -46,12 +46,14 @@ impl Scrubber {
             *self = Self { due_at: Some(state.now + pause.max(least)), ..Self::default() };
             return None;
         };
-        (self.cursor, self.is_running) = (step.end(), true);
+        self.cursor = step.end();
+        self.is_running = true;
         self.steps = self.steps.saturating_add(1);
         Some(step)
     }
 
-    pub(super) fn on_done(&mut self, state: &State) {
-        (self.due_at, self.is_running) = (Some(state.now + STEP_PAUSE), false);
+    pub(in crate::replica) fn on_done(&mut self, state: &State) {
+        self.due_at = Some(state.now + STEP_PAUSE);
+        self.is_running = false;
     }
 }

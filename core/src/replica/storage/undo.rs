@@ -4,10 +4,10 @@
 //! The changes stay in memory until their file is durable. If the files cannot keep up and the
 //! store's backlog is full, the node applies no further entry, so a busy node loses no history.
 //!
-//! A restart derives the unsaved changes from the log again. A snapshot lacks them, so their files
-//! are written before it.
+//! A restart derives the unwritten changes from the log again. A checkpoint lacks them, so their
+//! files are written before it is committed.
 
-use crate::id::Revision;
+use crate::id::{Index, Revision};
 use crate::replica::state::State;
 use crate::store::undo::{Removal, UndoFailure, UndoFile, UndoHistory, UndoSource, UndoTask};
 use crate::time::{Instant, UnixTime};
@@ -16,145 +16,120 @@ use std::time::Duration;
 /// The least time between two files that are not urgent.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The files may take this fraction of the disk.
-const DISK_DIVISOR: u64 = 10;
-
-/// What the driver reports about the undo files.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UndoInput {
-    /// The files that the node has found at startup. Without this, it keeps no undo history.
-    Opened(Box<UndoHistory>),
-    /// A file is durable.
-    Written(Box<UndoFile>),
-    /// The file that ends with this revision was not written.
-    Failed(Revision, UndoFailure),
-    /// A measurement of the disk. Before the first, the files may take any space.
-    Space {
-        /// The size of the disk in bytes.
-        disk_bytes: u64,
-        /// How many bytes would be free without the undo files.
-        available_bytes: u64,
-    },
-}
-
 /// A node's undo history, and the files that are being written.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Undo {
-    pub(super) history: Option<UndoHistory>,
+pub(in crate::replica) struct Undo {
+    history: Option<UndoHistory>,
     /// The last revision of the latest write.
     issued: Revision,
     next_write_at: Instant,
-    /// The latest [`UndoInput::Space`].
-    space: Option<(u64, u64)>,
+    /// The tasks that have not been handed to the driver yet.
+    tasks: Vec<UndoTask>,
 }
 
 impl Undo {
+    pub(in crate::replica) fn history(&self) -> Option<&UndoHistory> {
+        self.history.as_ref()
+    }
+
     /// What a read on the main loop may use.
-    pub(super) fn source(&self) -> UndoSource<'_> {
-        UndoSource { history: self.history.as_ref(), directory: None }
+    pub(in crate::replica) fn source(&self) -> UndoSource<'_> {
+        UndoSource { history: self.history(), directory: None }
     }
 
     /// The oldest revision that must stay in memory.
-    pub(super) fn pinned_revision(&self) -> Option<Revision> {
-        self.history.as_ref().map(UndoHistory::saved)
+    pub(in crate::replica) fn pinned_revision(&self) -> Option<Revision> {
+        self.history().map(UndoHistory::written)
     }
 
-    pub(super) fn is_writing(&self) -> bool {
-        self.pinned_revision().is_some_and(|saved| saved < self.issued)
+    pub(super) fn take_tasks(&mut self, tasks: &mut Vec<UndoTask>) {
+        if !self.tasks.is_empty() {
+            tasks.append(&mut self.tasks);
+        }
     }
 
-    /// Whether the node must not apply an entry before more changes are saved.
-    pub(super) fn is_overdue(&self, state: &State) -> bool {
-        let oldest = || state.store.oldest_affordable(&state.config.limits).unwrap_or_default();
-        let saved = self.pinned_revision().filter(|saved| *saved < state.store.compact_revision());
-        saved.is_some_and(|saved| saved < oldest())
+    pub(super) fn on_opened(&mut self, history: UndoHistory) {
+        self.history = Some(history);
     }
 
-    pub(super) fn on_input(&mut self, input: UndoInput, tasks: &mut Vec<UndoTask>) {
-        match (input, &mut self.history) {
-            (UndoInput::Opened(history), _) => self.history = Some(*history),
-            (UndoInput::Written(file), Some(history)) => history.add(*file, tasks),
-            (UndoInput::Failed(last, UndoFailure::NoSpace), Some(history)) => {
-                history.skip_to(last, Removal::Space, tasks);
-            }
-            (UndoInput::Failed(last, UndoFailure::CorruptValue(_)), Some(history)) => {
-                history.skip_to(last, Removal::Corruption, tasks);
-            }
-            (UndoInput::Space { disk_bytes, available_bytes }, _) => {
-                self.space = Some((disk_bytes, available_bytes));
-            }
-            (UndoInput::Written(_) | UndoInput::Failed(..), None) => {}
+    pub(super) fn on_written(&mut self, file: UndoFile) {
+        if let Some(history) = &mut self.history {
+            history.add(file, &mut self.tasks);
+        }
+    }
+
+    /// Gives up the changes up to revision `last`, whose file could not be written.
+    pub(super) fn on_failed(&mut self, last: Revision, failure: UndoFailure) {
+        let reason = match failure {
+            UndoFailure::NoSpace => Removal::Space,
+            UndoFailure::CorruptValue(_) => Removal::Corruption,
+        };
+        if let Some(history) = &mut self.history {
+            history.skip_to(last, reason, &mut self.tasks);
         }
     }
 
     /// Must follow every entry that is applied, and every state that is loaded.
-    pub(super) fn on_applied(&mut self, state: &State, tasks: &mut Vec<UndoTask>) {
+    pub(in crate::replica) fn on_applied(&mut self, state: &State) {
         if let Some(history) = &mut self.history {
             let is_admitted = state.raft.inspect().is_admitted_by(state.applied.index);
-            history.follow(&state.store, state.applied.index, is_admitted, tasks);
+            history.follow(&state.store, state.applied.index, is_admitted, &mut self.tasks);
         }
     }
 
     /// Handles a read that has failed in the file that ends with revision `last`. That file may
     /// merely have been removed while the read was running.
-    pub(super) fn on_corrupt(&mut self, last: Revision, tasks: &mut Vec<UndoTask>) {
+    pub(in crate::replica) fn on_corrupt(&mut self, last: Revision) {
         if let Some(history) = &mut self.history
             && history.files().iter().any(|file| file.last() == last)
         {
-            history.remove_oldest(Removal::Corruption, tasks, |file, _| file.last() <= last);
+            history
+                .remove_oldest(Removal::Corruption, &mut self.tasks, |file, _| file.last() <= last);
         }
     }
 
-    /// The most bytes that the files may take. They leave as much free as they take, so they
-    /// shrink to nothing as the disk fills up.
-    fn bytes_max(&self, state: &State) -> u64 {
-        match self.space {
-            _ if state.raft.inspect().disk_is_full() => 0,
-            Some((disk, available)) => (disk / DISK_DIVISOR).min(available / 2),
-            None => u64::MAX,
-        }
-    }
-
-    /// Gives up the history for which there is no time at `wall_clock`, or no space.
-    pub(super) fn trim(&mut self, state: &State, wall_clock: UnixTime, tasks: &mut Vec<UndoTask>) {
-        let bytes_max = self.bytes_max(state);
+    /// Gives up the history that has expired at `wall_clock`, and what exceeds `bytes_max`.
+    pub(super) fn trim(&mut self, state: &State, wall_clock: UnixTime, bytes_max: u64) {
         let Some(history) = &mut self.history else { return };
-        history.expire(&state.store, wall_clock, tasks);
-        history.remove_oldest(Removal::Space, tasks, |_, bytes| bytes > bytes_max);
+        history.expire(&state.store, wall_clock, &mut self.tasks);
+        history.remove_oldest(Removal::Space, &mut self.tasks, |_, bytes| bytes > bytes_max);
         if bytes_max == 0 {
-            history.skip_to(state.store.compact_revision(), Removal::Space, tasks);
+            history.skip_to(state.store.compact_revision(), Removal::Space, &mut self.tasks);
         }
     }
 
-    /// Starts to write a file, if one is due and none is being written.
-    pub(super) fn poll_write(&mut self, state: &State, tasks: &mut Vec<UndoTask>) {
-        let is_urgent = |it: &UndoHistory| it.is_write_urgent(&state.store, &state.config.limits);
-        if !self.is_writing()
-            && (state.now >= self.next_write_at || self.history.as_ref().is_some_and(is_urgent))
-        {
-            self.write(state, tasks);
-        }
+    /// Whether it is time for another file, and none is being written.
+    pub(super) fn is_write_due(&self, state: &State) -> bool {
+        self.history().is_some_and(|history| {
+            let is_urgent = || history.is_write_urgent(&state.store, &state.config.limits);
+            history.written() >= self.issued && (state.now >= self.next_write_at || is_urgent())
+        })
     }
 
-    /// Starts to write all compacted changes, because a snapshot is about to be saved.
-    pub(super) fn flush(&mut self, state: &State, tasks: &mut Vec<UndoTask>) {
-        while self.write(state, tasks) {}
-    }
-
-    /// Returns whether there was anything to write.
-    fn write(&mut self, state: &State, tasks: &mut Vec<UndoTask>) -> bool {
+    /// Starts to write the next compacted changes. All files together may take `bytes_max`. Returns
+    /// whether there was anything to write.
+    pub(super) fn write(&mut self, state: &State, bytes_max: u64) -> bool {
         let Some(history) = &self.history else { return false };
-        let after = history.saved().max(self.issued);
+        let after = history.written().max(self.issued);
         if after >= state.store.compact_revision() {
             return false;
         }
-        let write = history.next_write(&state.store, after, self.bytes_max(state));
+        let write = history.next_write(&state.store, after, bytes_max);
         self.issued = write.last();
         // The rest of a large compaction follows at once.
         if self.issued == state.store.compact_revision() {
             self.next_write_at = state.now + WRITE_INTERVAL;
         }
-        tasks.push(UndoTask::Write(Box::new(write)));
+        self.tasks.push(UndoTask::Write(Box::new(write)));
         true
+    }
+
+    /// Asks for a report once all tasks so far are done, for the checkpoint that ends with entry
+    /// `last`. Returns `false` if the node keeps no undo history.
+    pub(super) fn add_barrier(&mut self, last: Index) -> bool {
+        if self.history.is_some() {
+            self.tasks.push(UndoTask::Barrier(last));
+        }
+        self.history.is_some()
     }
 }

@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::id::Revision;
+use crate::replica::storage::DiskCapacity;
+use crate::replica::storage::{DiskSpace, Volume};
+use crate::request::Stall;
 use crate::store::undo::{MemoryDirectory, Removal, UndoHistory, UndoSettings, UndoWrite};
 
 /// A leader with an undo history. It has no capacity yet.
@@ -17,7 +20,7 @@ fn with_undo() -> Replica {
 }
 
 fn step(replica: &mut Replica, input: UndoInput) {
-    replica.step(replica.state.now, Input::Undo(input));
+    replica.step(replica.state.now, Input::from(input));
 }
 
 /// Completes the writes of the log. Returns the undo tasks, and whether a snapshot was saved.
@@ -70,7 +73,7 @@ fn node_stops_applying_instead_of_losing_history_that_it_cannot_write_fast_enoug
     replica.state.config.limits.backlog_bytes_min = 0;
     replica.step(replica.state.now, Input::Capacity(NodeId(1), Incarnation(1), 4_000));
     let disk = DiskCapacity { size: 4_000, available: 4_000 };
-    replica.step(replica.state.now, Input::DiskCapacity(disk));
+    replica.step(replica.state.now, StorageInput::Capacity(disk).into());
     let mut tasks = Vec::new();
     for _ in 0..40 {
         submit(&mut replica, set("key"));
@@ -78,6 +81,9 @@ fn node_stops_applying_instead_of_losing_history_that_it_cannot_write_fast_enoug
     }
     let is_waiting = |it: &Replica| it.applied_index() < it.raft().commit_index();
     assert!(is_waiting(&replica) && replica.deadline() > replica.state.now);
+    let later = replica.state.now + replica.state.config.timing.request_timeout;
+    replica.step(later, Input::Wake);
+    assert_eq!(replica.waits().stalled_for, Some(Stall::Undo));
     while is_waiting(&replica) {
         for task in std::mem::take(&mut tasks) {
             finish(&mut replica, only_write(vec![task]));
@@ -96,7 +102,17 @@ fn oldest_files_give_way_to_a_tenth_of_the_disk_and_all_to_a_full_disk() {
         finish(&mut replica, write);
     }
     let disk_bytes = 10 * replica.store_status().undo_bytes - 1;
-    step(&mut replica, UndoInput::Space { disk_bytes, available_bytes: u64::MAX });
+    let volume = Volume { total_bytes: disk_bytes, free_bytes: u64::MAX };
+    let space = DiskSpace {
+        data: volume,
+        log: volume,
+        own_bytes_min: 0,
+        own_bytes_max: 0,
+        undo_bytes: 0,
+        retired_bytes: 0,
+        segment_bytes: 1,
+    };
+    replica.step(replica.state.now, StorageInput::Space(space).into());
     let removal = |last| UndoTask::Remove(Revision(last), Removal::Space);
     assert_eq!(settle(&mut replica).0, [removal(2)]);
     replica.step(replica.state.now, Input::DiskFull(true));

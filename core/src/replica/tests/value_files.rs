@@ -10,7 +10,7 @@ use crate::config::{Limits, SMALL_BYTES_MAX, ValueLimits};
 use crate::error::Error;
 use crate::id::{EntryId, Index, Revision};
 use crate::raft::SnapshotMeta;
-use crate::replica::flush_values;
+use crate::replica::storage::flush_values;
 use crate::request::Reply;
 use crate::store::references::{NamedValue, lost_values};
 use crate::store::{ReadError, Store, WorkBudget};

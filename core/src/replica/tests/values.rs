@@ -7,6 +7,7 @@ use crate::api::{Compare, KeyRange, Op, Put, Relation, Target, Txn, Watch, Watch
 use crate::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use crate::bytes::Bytes;
 use crate::config::ValueLimits;
+use crate::replica::storage::{Shortage, flush_values};
 use crate::request::{Consistency, Wait};
 use crate::store::undo::MemoryDirectory;
 use crate::values::{MemoryValues, SharedFile, ValueDirectory};
@@ -59,7 +60,7 @@ struct Cluster {
     inputs: Vec<(usize, Input)>,
     now: Instant,
     /// The kind of job that does not run, and those jobs.
-    held_kind: &'static str,
+    held_kind: Option<JobKind>,
     held_jobs: Vec<(usize, Job)>,
     holds_saves: bool,
     held_saves: Vec<(usize, Box<Snapshot>)>,
@@ -133,15 +134,16 @@ impl Cluster {
             (0..self.nodes.len())
                 .filter(|it| Some(*it) != down)
                 .for_each(|it| self.take_effects(it));
-            for (node, job) in self.held_jobs.extract_if(.., |(_, it)| it.kind() != self.held_kind)
+            for (node, job) in
+                self.held_jobs.extract_if(.., |(_, it)| Some(it.kind()) != self.held_kind)
             {
                 self.inputs.push((node, Input::JobDone(job.run(&MemoryDirectory::new()))));
             }
             for (node, mut snapshot) in self.held_saves.extract_if(.., |_| !self.holds_saves) {
                 flush_values(&mut snapshot.store, &mut self.nodes[node].1, u64::MAX).unwrap();
-                let (last, files) =
-                    (snapshot.meta.last.index, snapshot.store.values().files().clone());
-                self.inputs.push((node, Input::Values(ValueInput::Saved { last, files })));
+                let files = snapshot.store.values().files().clone();
+                let committed = StorageInput::CheckpointCommitted { files, first_segment: 1 };
+                self.inputs.push((node, committed.into()));
             }
         }
     }
@@ -209,26 +211,26 @@ impl Cluster {
 
 #[test]
 fn cold_read_delays_no_write_and_returns_its_value_to_the_cache() {
-    let mut it = Cluster { held_kind: "load", ..Cluster::new(1) };
+    let mut it = Cluster { held_kind: Some(JobKind::Load), ..Cluster::new(1) };
     it.nodes[0].0.state.config.limits.values.cache_bytes = 1_000;
     let ticket = it.submit(0, Read::get("a".into()));
     it.call(0, set("small")).unwrap();
     assert_eq!((it.reply(ticket), it.get(0, "small")), (None, Ok(Some("value".into()))));
-    it.held_kind = "";
+    it.held_kind = None;
     it.run(STEP * 4);
     assert!(it.reply(ticket).unwrap().is_ok());
-    it.held_kind = "load";
+    it.held_kind = Some(JobKind::Load);
     assert_eq!(it.get(0, "a"), Ok(Some(large("a"))));
     assert_eq!(it.nodes[0].0.store_status().values.misses, 1);
 
-    it.inputs.push((0, Input::Values(ValueInput::CacheRoom(0))));
+    it.inputs.push((0, Input::Storage(StorageInput::CacheRoom(0))));
     it.run(STEP);
     assert_eq!(it.nodes[0].0.store().values().cached_bytes(), 0);
 }
 
 #[test]
 fn small_cold_read_does_not_wait_for_a_large_one() {
-    let mut it = Cluster { held_kind: "query", ..Cluster::new(1) };
+    let mut it = Cluster { held_kind: Some(JobKind::Query), ..Cluster::new(1) };
     let all = crate::api::Range::new(KeyRange::Prefix(Bytes::new()));
     let list = it.submit(0, Read::Range(all));
     assert_eq!((it.get(0, "b"), it.reply(list)), (Ok(Some(large("b"))), None));
@@ -236,13 +238,13 @@ fn small_cold_read_does_not_wait_for_a_large_one() {
 
 #[test]
 fn responses_of_a_stream_wait_in_order_behind_a_cold_value_and_delay_no_write() {
-    let mut it = Cluster { held_kind: "watch load", ..Cluster::new(1) };
+    let mut it = Cluster { held_kind: Some(JobKind::WatchLoad), ..Cluster::new(1) };
     it.watch_all();
     it.call(0, put("a", "x")).unwrap();
     it.call(0, set("small")).unwrap();
     it.watch(WatchRequest::Progress { id: None });
     assert_eq!(it.events, []);
-    it.held_kind = "";
+    it.held_kind = None;
     it.run(STEP * 4);
     let [
         WatchEvent::Changes { changes, .. },
@@ -257,20 +259,20 @@ fn responses_of_a_stream_wait_in_order_behind_a_cold_value_and_delay_no_write() 
 
 #[test]
 fn corrupt_value_ends_a_watch_before_any_later_change_or_progress() {
-    let mut it = Cluster { held_kind: "watch load", ..Cluster::new(1) };
+    let mut it = Cluster { held_kind: Some(JobKind::WatchLoad), ..Cluster::new(1) };
     it.watch_all();
     it.corrupt(0, 1);
     it.call(0, put("a", "x")).unwrap();
     it.call(0, set("small")).unwrap();
     it.watch(WatchRequest::Progress { id: None });
-    it.held_kind = "";
+    it.held_kind = None;
     it.run(SECOND);
     assert_eq!(it.events, [WatchEvent::Ended { id: 1, error: Error::CorruptValue }]);
 }
 
 #[test]
 fn save_that_ends_while_a_job_applies_is_not_lost() {
-    let mut it = Cluster { held_kind: "apply", holds_saves: true, ..Cluster::new(1) };
+    let mut it = Cluster { held_kind: Some(JobKind::Apply), holds_saves: true, ..Cluster::new(1) };
     it.call(0, put("c", "c")).unwrap();
     it.inputs.push((0, Input::Snapshot));
     it.submit(0, compare("a", "a"));
@@ -278,7 +280,7 @@ fn save_that_ends_while_a_job_applies_is_not_lost() {
     assert_eq!((it.held_jobs.len(), it.held_saves.len()), (1, 1));
     it.holds_saves = false;
     it.run(STEP * 4);
-    it.held_kind = "";
+    it.held_kind = None;
     it.run(STEP * 4);
     assert_eq!(it.get(0, "done"), Ok(Some("yes".into())));
     assert_eq!(it.nodes[0].0.store().values().cached_bytes(), 0);
@@ -292,7 +294,8 @@ fn slow_save_holds_back_only_puts_and_a_failed_one_holds_back_nothing() {
     let waiting = it.submit(0, put("late", "x"));
     it.call(0, Write::delete("a".into(), Condition::Any)).unwrap();
     assert_eq!((it.reply(waiting), it.get(0, "b")), (None, Ok(Some(large("b")))));
-    it.inputs.push((0, Input::Values(ValueInput::CheckpointFailed)));
+    let shortage = Shortage { missing_bytes: 1, is_deleting: false, spares: 0 };
+    it.inputs.push((0, StorageInput::CheckpointFailed(shortage).into()));
     it.run(STEP * 8);
     assert!(it.reply(waiting).unwrap().is_ok());
     assert!(it.nodes[0].0.waits().waited_us[Wait::Checkpoint as usize] > 0);
@@ -348,7 +351,7 @@ fn comparison_of_a_lost_value_waits_for_its_copy() {
 
 #[test]
 fn node_that_no_copy_can_help_resyncs_only_once_a_quorum_does_not_need_it() {
-    let mut it = Cluster { held_kind: "scan", ..Cluster::new(3) };
+    let mut it = Cluster { held_kind: Some(JobKind::Scan), ..Cluster::new(3) };
     it.corrupt(1, 1);
     it.call(0, compare("a", "a")).unwrap();
     it.call(0, put("a", "new")).unwrap();
@@ -356,7 +359,7 @@ fn node_that_no_copy_can_help_resyncs_only_once_a_quorum_does_not_need_it() {
     it.run(SECOND);
     it.down = Some(2);
     it.run(SECOND);
-    it.held_kind = "";
+    it.held_kind = None;
     it.run(SECOND * 30);
     assert_eq!((it.nodes[1].0.needs_resync(), it.corrupt_files(1)), (None, 1));
     it.call(0, set("small")).expect("the corrupt node still stores the log");

@@ -21,6 +21,9 @@ pub enum UndoTask {
     Write(Box<UndoWrite>),
     /// Removes the file that ends with this revision, if any. That need not survive a crash.
     Remove(Revision, Removal),
+    /// Only reports that all earlier tasks are done. The checkpoint that ends with this entry waits
+    /// for that.
+    Barrier(Index),
 }
 
 /// Why an undo file is removed.
@@ -47,7 +50,7 @@ pub struct UndoHistory {
     /// The oldest first. Each starts where the one before it ends.
     pub(super) files: Arc<Vec<UndoFile>>,
     /// The changes up to this revision are in `files`, or are given up.
-    pub(super) saved: Revision,
+    pub(super) written: Revision,
     /// The total length of `files`.
     pub(super) bytes: u64,
 }
@@ -78,9 +81,9 @@ impl UndoHistory {
         }
         files.reverse();
         // The first revision has no changes.
-        let saved = files.last().map_or(Revision(1), UndoFile::last);
+        let written = files.last().map_or(Revision(1), UndoFile::last);
         let bytes = files.iter().map(UndoFile::bytes).sum();
-        Self { settings, files: Arc::new(files), saved, bytes }
+        Self { settings, files: Arc::new(files), written, bytes }
     }
 
     /// How the history is kept.
@@ -99,13 +102,13 @@ impl UndoHistory {
     }
 
     /// The last revision whose changes the store may free.
-    pub fn saved(&self) -> Revision {
-        self.saved
+    pub fn written(&self) -> Revision {
+        self.written
     }
 
     /// Adds a file that has been written, and removes those that it replaces or cuts off.
     pub(crate) fn add(&mut self, file: UndoFile, tasks: &mut Vec<UndoTask>) {
-        if file.last() <= self.saved {
+        if file.last() <= self.written {
             return tasks.push(UndoTask::Remove(file.last(), Removal::Gap));
         }
         let files = Arc::make_mut(&mut self.files);
@@ -116,7 +119,7 @@ impl UndoHistory {
         if files.last().is_some_and(|older| older.last() != file.after()) {
             self.remove_oldest(Removal::Gap, tasks, |_, _| true);
         }
-        (self.saved, self.bytes) = (file.last(), self.bytes + file.bytes());
+        (self.written, self.bytes) = (file.last(), self.bytes + file.bytes());
         Arc::make_mut(&mut self.files).push(file);
     }
 
@@ -137,15 +140,15 @@ impl UndoHistory {
         }
     }
 
-    /// Gives up the changes up to `revision`, unless they are saved.
+    /// Gives up the changes up to `revision`, unless they are written.
     pub(crate) fn skip_to(&mut self, revision: Revision, why: Removal, tasks: &mut Vec<UndoTask>) {
-        if revision > self.saved {
+        if revision > self.written {
             if why == Removal::Space && self.files.is_empty() {
                 // There is no such file, but the driver reports the loss.
                 tasks.push(UndoTask::Remove(revision, why));
             }
             self.remove_oldest(why, tasks, |_, _| true);
-            self.saved = revision;
+            self.written = revision;
         }
     }
 
@@ -173,8 +176,8 @@ impl UndoHistory {
         let limit = now - self.settings.retention;
         self.remove_oldest(Removal::Expired, tasks, |file, _| file.last_time() < limit);
         let precedes_kept = |revision: Revision| store.time_of(revision.next()) >= limit;
-        if self.saved < store.compact_revision() && !precedes_kept(self.saved) {
-            let expired = store.first_revision(self.saved, precedes_kept);
+        if self.written < store.compact_revision() && !precedes_kept(self.written) {
+            let expired = store.first_revision(self.written, precedes_kept);
             self.skip_to(expired.min(store.compact_revision()), Removal::Expired, tasks);
         }
     }
@@ -187,13 +190,13 @@ const SPAN_DIVISOR: u32 = 16;
 const MERGED_DIVISOR: u64 = 1_024;
 
 impl UndoHistory {
-    /// Whether the compacted changes that are not saved take so much memory that they must not
+    /// Whether the compacted changes that are not written take so much memory that they must not
     /// wait for more.
     pub(crate) fn is_write_urgent(&self, store: &Store, limits: &Limits) -> bool {
         let bytes_from = |revision| store.mvcc.history_bytes_from(revision);
-        self.saved < store.compact_revision()
+        self.written < store.compact_revision()
             && (store.has_backlog(limits)
-                || bytes_from(self.saved) - bytes_from(store.compact_revision())
+                || bytes_from(self.written) - bytes_from(store.compact_revision())
                     >= self.settings.batch_bytes)
     }
 
@@ -211,7 +214,7 @@ impl UndoHistory {
 
         let merged_max = settings.merged_bytes.max(self.bytes / MERGED_DIVISOR).min(bytes_max / 4);
         let (mut count, mut bytes) = (0, 0);
-        let newest_first = self.files.iter().rev().take_while(|_| after == self.saved);
+        let newest_first = self.files.iter().rev().take_while(|_| after == self.written);
         for (index, file) in newest_first.enumerate() {
             if bytes + file.bytes > merged_max || store.time_of(last) - file.summary.after.1 > span
             {

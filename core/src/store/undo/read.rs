@@ -42,8 +42,8 @@ impl<'a> UndoSource<'a> {
     /// `store` must be from the same moment as the history.
     pub(in crate::store) fn reader(self, store: &Store) -> Reader<'a> {
         let compacted = store.compact_revision();
-        let history = self.history.filter(|history| history.saved >= store.mvcc.floor());
-        let boundary = history.map_or(compacted, |history| history.saved.min(compacted));
+        let history = self.history.filter(|history| history.written >= store.mvcc.floor());
+        let boundary = history.map_or(compacted, |history| history.written.min(compacted));
         let files = history.map_or(&[][..], UndoHistory::files);
         let oldest = files.first().map(|it| it.summary.after).filter(|it| it.0 < boundary);
         Reader {

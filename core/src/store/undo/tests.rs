@@ -43,8 +43,8 @@ impl Fixture {
     /// Compacts all history, saves it and frees it.
     fn compact(&mut self) {
         self.write(Write::Compact { revision: self.store.revision() });
-        while self.history.saved() < self.store.revision() {
-            let write = self.history.next_write(&self.store, self.history.saved(), u64::MAX);
+        while self.history.written() < self.store.revision() {
+            let write = self.history.next_write(&self.store, self.history.written(), u64::MAX);
             let (mut bytes, mut tasks) = (Vec::new(), Vec::new());
             let mut sink = |block: &[u8]| {
                 bytes.extend(block);

@@ -137,7 +137,8 @@ fn corruption_to_a_retired_segment_never_yields_a_wrong_entry() {
 fn retired_segments_are_kept_as_far_as_they_are_needed_and_fit() {
     let log = Written::new(&mut Pcg32::seed_from_u64(1));
     let retain = |after, bytes_max| {
-        let (mut index, retention) = (log.index.clone(), LogRetention { after, bytes_max });
+        let (mut index, retention) =
+            (log.index.clone(), LogRetention { after, bytes_max, ..LogRetention::ALL });
         (index.retain(log.first_live, retention, SEGMENT_BYTES), index.start())
     };
     assert_eq!(retain(Index(0), u64::MAX), (1, Index(0)));

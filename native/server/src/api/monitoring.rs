@@ -25,8 +25,8 @@ use raft_kv_core::api::{Backups, Caller};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Purpose;
 use raft_kv_core::raft::RoleName;
-use raft_kv_core::request::Wait;
 use raft_kv_core::request::{Reply, Request, Status};
+use raft_kv_core::request::{Stall, Wait};
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics};
 use raft_kv_core::telemetry::node_history::{Alarm, Cursor};
 use raft_kv_core::time::UnixTime;
@@ -230,6 +230,11 @@ fn consensus(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     let waits = waits.map(|(it, us)| (vec![("reason", it.code().to_owned())], us as f64 / 1e6));
     let help = "The time for which writes have waited before the log, by reason.";
     out.counters("raft_kv_write_wait_seconds_total", help, waits)?;
+    let stalls = Stall::ALL.into_iter().zip(status.waits.stalled_us);
+    let stalls =
+        stalls.map(|(stall, us)| (vec![("reason", stall.code().to_owned())], us as f64 / 1e6));
+    let help = "The time for which the node has not written its log or applied entries, by reason.";
+    out.counters("raft_kv_stall_seconds_total", help, stalls)?;
     let alarms = Alarm::ALL.map(|alarm| {
         (vec![("alarm", alarm.code().to_owned())], u64::from(alarm.is_raised(status)))
     });

@@ -61,7 +61,8 @@ impl Loader {
                 info!("snapshot loaded");
             }
             if wanted.strong_count() > 0 {
-                inbox.blocking_send(Inbound::SnapshotLoaded(last, result.map(Box::new)));
+                // The replica must know the undo files that the load has written.
+                inbox.send_from_storage(Inbound::SnapshotLoaded(last, result.map(Box::new)));
             }
         };
         let thread =

@@ -1,7 +1,7 @@
 //! Shrinks the cache while memory is short, and logs corrupt value files.
 
 use crate::throttle::Throttle;
-use raft_kv_core::replica::ValueInput;
+use raft_kv_core::replica::storage::StorageInput;
 use raft_kv_core::request::ValueStatus;
 use raft_kv_core::time::Instant;
 use raft_kv_core::values::CorruptFile;
@@ -22,12 +22,14 @@ pub(super) struct ValueWatch {
 
 impl ValueWatch {
     /// The input for the replica, if the room for the cache has changed.
-    pub(super) fn poll_room(&mut self, now: Instant, is_short: bool) -> Option<ValueInput> {
+    pub(super) fn poll_room(&mut self, now: Instant, is_short: bool) -> Option<StorageInput> {
         if is_short {
             let begins = self.is_empty_until.replace(now + SHORTAGE_PAUSE).is_none();
-            return begins.then_some(ValueInput::CacheRoom(0));
+            return begins.then_some(StorageInput::CacheRoom(0));
         }
-        self.is_empty_until.take_if(|until| now >= *until).map(|_| ValueInput::CacheRoom(u64::MAX))
+        self.is_empty_until
+            .take_if(|until| now >= *until)
+            .map(|_| StorageInput::CacheRoom(u64::MAX))
     }
 
     /// Logs new corruption, and the end of its repair.

@@ -2,6 +2,8 @@
 
 use crate::storage::name::{Name, WAL_LINK};
 use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
+use raft_kv_core::replica::storage::{DiskSpace, Volume};
+use raft_kv_core::wal::SEGMENT_BYTES;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
 use std::os::unix::fs::MetadataExt;
@@ -32,34 +34,36 @@ fn usable_address_space() -> Option<u64> {
     getrlimit(Resource::As).current.map(|bytes| bytes / 2)
 }
 
-/// The space on the file system of a data directory, in bytes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct DiskSpace {
-    pub(crate) total: u64,
-    /// What an unprivileged process can still write.
-    pub(crate) free: u64,
-    /// A lower and an upper bound on the node's own files, which change during the measurement.
-    pub(crate) own: [u64; 2],
-    /// `free`, or that of the log's own disk if it has less.
-    pub(crate) least_free: u64,
+/// Measures the disks of the node whose files are in `data_dir`, and which has undo files and
+/// retired segments of these sizes. Returns `None` if the file system reports no size. Blocks for
+/// as long as that does.
+pub(crate) fn measure_disks(
+    data_dir: &Path,
+    undo_bytes: impl Fn() -> u64,
+    retired_bytes: u64,
+) -> Option<DiskSpace> {
+    let undo_before = undo_bytes();
+    let own_before = own_bytes(data_dir);
+    let data = measure_volume(data_dir)?;
+    let own = own_before.zip(own_bytes(data_dir));
+    Some(DiskSpace {
+        data,
+        log: measure_volume(&data_dir.join(WAL_LINK)).unwrap_or(data),
+        own_bytes_min: own.map_or(0, |(before, after)| before.min(after)),
+        own_bytes_max: own.map_or(u64::MAX, |(before, after)| before.max(after)),
+        undo_bytes: undo_before.max(undo_bytes()),
+        retired_bytes,
+        segment_bytes: SEGMENT_BYTES,
+    })
 }
 
-impl DiskSpace {
-    /// Returns `None` if the file system reports no size. Blocks for as long as that does.
-    pub(crate) fn measure(data_dir: &Path) -> Option<Self> {
-        let before = own_bytes(data_dir);
-        let (free, total) = free_and_total_bytes(data_dir)?;
-        let own =
-            before.zip(own_bytes(data_dir)).map_or([0, u64::MAX], |(a, b)| [a.min(b), a.max(b)]);
-        let least_free = free_and_total_bytes(&data_dir.join(WAL_LINK)).map_or(free, |it| it.0);
-        Some(Self { total, free, own, least_free: least_free.min(free) })
-    }
-}
-
-/// [`DiskSpace::free`] and [`DiskSpace::total`], without the cost of listing the directory.
-pub(super) fn free_and_total_bytes(data_dir: &Path) -> Option<(u64, u64)> {
-    let disk = statvfs(data_dir).ok().filter(|disk| disk.f_blocks > 0)?;
-    Some((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
+/// The space of the file system that has `path`, if it reports any.
+pub(super) fn measure_volume(path: &Path) -> Option<Volume> {
+    let disk = statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
+    Some(Volume {
+        total_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
+        free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+    })
 }
 
 /// The size of the files whose space the node can reuse, or `None` if one has just been renamed.

@@ -1,136 +1,118 @@
-//! Keeps the log from outrunning the threads that encode a clone of the store.
-//!
-//! A clone keeps every version alive that is replaced meanwhile, so its cost grows with what is
-//! logged. Each therefore comes with an *allowance* for the log, which its progress raises.
+//! Connects the threads that encode a clone of the store with the replica, which keeps the log from
+//! outrunning them. They report their progress, and learn when to hurry.
 
-use raft_kv_core::store::Store;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use crate::storage::reports::Reports;
+use crate::storage::values::corruption_in;
+use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// The allowance starts with the unused part of the capacity and this fraction of it, and with at
-/// least these bytes.
-const ALLOWANCE_DIVISOR: u64 = 16;
-const ALLOWANCE_BYTES_MIN: u64 = 4 << 20;
+/// Progress is reported once it amounts to this many bytes, because each report wakes the driver.
+const REPORT_BYTES: u64 = 256 << 10;
 
-/// It grows by one byte for this many encoded bytes.
-const PACE: u64 = 8;
-
-/// A small put adds this many times more to the store than to the log.
-const EXPANSION_MAX: u64 = 16;
-
-/// The clones that are being encoded.
-#[derive(Debug, Default)]
-pub(crate) struct Pacer {
-    state: Mutex<State>,
-    raised: Condvar,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    /// A running total of the bytes that the log has taken, or is waiting to take.
-    logged: u64,
-    /// How far each clone lets that total grow.
-    limits: BTreeMap<u64, u64>,
-}
-
-/// Registers a clone until it is dropped.
+/// The driver's end of the connections.
 #[derive(Debug)]
-pub(crate) struct Allowance {
-    pacer: Arc<Pacer>,
-    id: u64,
-    /// The value of [`State::logged`] from which the clone may be costly.
-    costly_from: u64,
+pub(crate) struct Clones {
+    reports: Reports,
+    is_log_waiting: Arc<AtomicBool>,
+    /// The flags of the handles, with which their holders are told to hurry.
+    handles: Mutex<Vec<(CloneHolder, Weak<AtomicBool>)>>,
 }
 
-impl Pacer {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+impl Clones {
+    pub(super) fn new(reports: Reports) -> Self {
+        Self { reports, is_log_waiting: Arc::default(), handles: Mutex::default() }
     }
 
-    /// Registers `clone`. The log will wait for its holder, which must wait for nothing but the
-    /// disk once the clone [is costly](Allowance::is_costly).
-    pub(crate) fn register(self: &Arc<Self>, clone: &Store) -> Allowance {
-        let room = clone.memory_limit().map(|capacity| {
-            clone.footprint().unused_bytes().saturating_add(capacity / ALLOWANCE_DIVISOR)
-        });
-        self.allow(room.unwrap_or(u64::MAX).max(ALLOWANCE_BYTES_MIN))
-    }
-
-    /// Registers a clone that is not being encoded yet, so that the log must not wait for it.
-    pub(super) fn register_waiting(self: &Arc<Self>) -> Allowance {
-        self.allow(u64::MAX)
-    }
-
-    /// Whether any clone is registered.
-    pub(crate) fn has_clones(&self) -> bool {
-        !self.state().limits.is_empty()
-    }
-
-    fn allow(self: &Arc<Self>, bytes: u64) -> Allowance {
-        let State { logged, limits } = &mut *self.state();
-        let id = limits.last_key_value().map_or(0, |(last, _)| last + 1);
-        limits.insert(id, logged.saturating_add(bytes));
-        Allowance {
-            pacer: self.clone(),
-            id,
-            costly_from: logged.saturating_add(bytes / EXPANSION_MAX),
+    /// The means for `holder` to report its progress.
+    pub(super) fn progress(&self, holder: CloneHolder) -> Progress {
+        Progress {
+            holder,
+            reports: self.reports.clone(),
+            is_log_waiting: self.is_log_waiting.clone(),
+            unreported_bytes: AtomicU64::new(0),
         }
     }
 
-    /// Blocks until the log may grow by `bytes`.
-    pub(super) fn spend(&self, bytes: usize) {
-        let mut state = self.state();
-        state.logged += bytes as u64;
-        drop(
-            self.raised.wait_while(state, |it| it.limits.values().any(|limit| *limit < it.logged)),
-        );
+    /// The handle for a clone that the replica has registered for `holder`.
+    pub(crate) fn handle(&self, holder: CloneHolder) -> CloneHandle {
+        let is_costly = Arc::new(AtomicBool::new(false));
+        let mut handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        handles.retain(|(_, flag)| flag.strong_count() > 0);
+        handles.push((holder, Arc::downgrade(&is_costly)));
+        CloneHandle { progress: self.progress(holder), is_costly }
+    }
+
+    /// Executes [`Hurry`](raft_kv_core::replica::storage::StorageTask::Hurry).
+    pub(super) fn hurry(&self, holder: CloneHolder) {
+        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = handles.iter().filter(|(known, _)| *known == holder);
+        for is_costly in own.filter_map(|(_, flag)| flag.upgrade()) {
+            is_costly.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Publishes whether the replica holds back a write of the log.
+    pub(crate) fn set_log_waiting(&self, is_waiting: bool) {
+        self.is_log_waiting.store(is_waiting, Ordering::Relaxed);
     }
 }
 
-impl Allowance {
-    /// Records that `bytes` more have been encoded. Returns whether the log was waiting for that.
+/// Reports how much of a clone has been encoded.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    holder: CloneHolder,
+    reports: Reports,
+    is_log_waiting: Arc<AtomicBool>,
+    unreported_bytes: AtomicU64,
+}
+
+impl Progress {
+    /// Records that `bytes` more have been encoded. Returns whether the log is waiting for
+    /// progress.
     pub(crate) fn advance(&self, bytes: usize) -> bool {
-        let State { logged, limits } = &mut *self.pacer.state();
-        let limit = limits.entry(self.id).or_default();
-        let was_waiting = *limit < *logged;
-        *limit = limit.saturating_add(bytes as u64 / PACE);
-        self.pacer.raised.notify_one();
-        was_waiting
-    }
-
-    /// Whether so much has been logged that the clone should be released as soon as possible.
-    pub(crate) fn is_costly(&self) -> bool {
-        self.pacer.state().logged > self.costly_from
-    }
-}
-
-impl Drop for Allowance {
-    fn drop(&mut self) {
-        self.pacer.state().limits.remove(&self.id);
-        self.pacer.raised.notify_one();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::thread;
-
-    #[test]
-    fn log_waits_for_its_share_of_the_progress_or_for_the_end() {
-        let pacer = Arc::<Pacer>::default();
-        let allowance = pacer.allow(32);
-        pacer.spend(2);
-        assert!(!allowance.is_costly());
-        let log = thread::spawn(move || [40, 1 << 30].map(|bytes| pacer.spend(bytes)));
-        for logged in [42, 42 + (1 << 30)] {
-            while !allowance.advance(0) {
-                thread::yield_now();
-            }
-            assert_eq!(allowance.pacer.state().logged, logged);
-            assert!(allowance.is_costly() && allowance.advance(80));
+        let before = self.unreported_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        if before + bytes as u64 >= REPORT_BYTES {
+            let bytes = self.unreported_bytes.swap(0, Ordering::Relaxed);
+            self.reports.send(StorageInput::CloneProgress { holder: self.holder, bytes });
         }
-        drop(allowance);
-        log.join().unwrap();
+        self.is_log_waiting.load(Ordering::Relaxed)
+    }
+}
+
+/// Accompanies the clone of a transfer or a backup. The log may wait until this is dropped, so its
+/// holder must wait for nothing but the disk once the clone [is costly](CloneHandle::is_costly).
+#[derive(Debug)]
+pub(crate) struct CloneHandle {
+    progress: Progress,
+    is_costly: Arc<AtomicBool>,
+}
+
+impl CloneHandle {
+    /// See [`Progress::advance`].
+    pub(crate) fn advance(&self, bytes: usize) -> bool {
+        self.progress.advance(bytes)
+    }
+
+    /// Whether so much has been logged that the clone should be dropped as soon as possible.
+    pub(crate) fn is_costly(&self) -> bool {
+        self.is_costly.load(Ordering::Relaxed)
+    }
+
+    /// A function that has the replica repair a value file, if an error says that one is corrupt.
+    pub(crate) fn corruption_reporter(&self) -> impl Fn(&io::Error) + use<> {
+        let reports = self.progress.reports.clone();
+        move |error| {
+            if let Some(file) = corruption_in(error) {
+                reports.send(StorageInput::Corruption(file));
+            }
+        }
+    }
+}
+
+impl Drop for CloneHandle {
+    fn drop(&mut self) {
+        self.progress.reports.send(StorageInput::CloneReleased(self.progress.holder));
     }
 }

@@ -1,10 +1,10 @@
 //! Keeps retired segments for followers and archivers that lag behind, and reads entries for them.
 //!
 //! A retired segment that somebody needs is renamed instead of recycled. Recovery does not depend
-//! on it, so it gives way as soon as the disk is short, and corruption to it only costs a snapshot.
+//! on it, so it is evicted as soon as the disk is short, and corruption to it only costs a
+//! snapshot.
 
 use crate::descriptors;
-use crate::storage::capacity::free_and_total_bytes;
 use crate::storage::datadir::DataDir;
 use raft_kv_core::id::Index;
 use raft_kv_core::raft::Entry;
@@ -16,12 +16,6 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tracing::warn;
-
-/// Retired segments take at most this fraction of the disk.
-const DISK_DIVISOR: u64 = 8;
-
-/// They leave this many bytes free. A snapshot that needs more has them deleted.
-const RESERVE_BYTES: u64 = 2 * SEGMENT_BYTES;
 
 /// The log on disk as recovery has found it.
 #[derive(Debug, Default)]
@@ -45,6 +39,7 @@ pub(crate) struct OldEntries {
     start: AtomicU64,
     /// What the driver wants kept.
     wanted: Mutex<LogRetention>,
+    retired_bytes: AtomicU64,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -52,9 +47,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl OldEntries {
-    pub(super) fn new(dir: Weak<DataDir>, FoundLog { index, salt, .. }: FoundLog) -> Self {
-        let (start, wanted) = (index.start().0.into(), Mutex::new(LogRetention::ALL));
-        Self { dir, salt, index: Mutex::new(index), start, wanted }
+    pub(super) fn new(dir: Weak<DataDir>, found: FoundLog) -> Self {
+        Self {
+            dir,
+            salt: found.salt,
+            start: found.index.start().0.into(),
+            index: Mutex::new(found.index),
+            wanted: Mutex::new(LogRetention::ALL),
+            retired_bytes: (found.first_live.saturating_sub(found.first_kept) * SEGMENT_BYTES)
+                .into(),
+        }
     }
 
     /// The index after which entries can be read.
@@ -78,15 +80,24 @@ impl OldEntries {
         self.update(|index| index.add_write(write, ops));
     }
 
-    /// Returns the first of the `retired` segments to keep. If the disk `is_full`, none is kept.
-    pub(super) fn retain(&self, dir: &DataDir, retired: Range<u64>, is_full: bool) -> u64 {
+    /// Returns those of the `retired` segments that stay. If the disk `is_full`, none does.
+    pub(super) fn retain(&self, retired: Range<u64>, is_full: bool) -> Range<u64> {
         let wanted = *lock(&self.wanted);
-        let space = free_and_total_bytes(dir.log_path()).map_or(u64::MAX, |disk| {
-            space_for(disk, (retired.end - retired.start) * SEGMENT_BYTES)
-        });
-        let bytes_max = if is_full { 0 } else { wanted.bytes_max.min(space) };
-        let retention = LogRetention { bytes_max, ..wanted };
-        self.update(|index| index.retain(retired.end, retention, SEGMENT_BYTES)).max(retired.start)
+        let retention = if is_full { LogRetention { bytes_max: 0, ..wanted } } else { wanted };
+        let first = self.update(|index| index.retain(retired.end, retention, SEGMENT_BYTES));
+        let kept = first.max(retired.start)..retired.end;
+        self.retired_bytes.store((kept.end - kept.start) * SEGMENT_BYTES, Ordering::Relaxed);
+        kept
+    }
+
+    /// The length of the retired segments that are kept, in bytes.
+    pub(crate) fn retired_bytes(&self) -> u64 {
+        self.retired_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The salt of the log's checksums.
+    pub(super) fn salt(&self) -> u32 {
+        self.salt
     }
 
     /// Reads entries, up to the first that is gone or corrupt. Blocks for as long as the disk does.
@@ -116,21 +127,5 @@ impl OldEntries {
         let file = open(&live).or_else(|_| open(&retired))?;
         let mut bytes = vec![0; run.bytes as usize];
         file.read_exact_at(&mut bytes, run.offset).map(|()| bytes)
-    }
-}
-
-/// How many bytes of retired segments fit on a disk on which they now take `kept` bytes.
-fn space_for((free, total): (u64, u64), kept: u64) -> u64 {
-    free.saturating_add(kept).saturating_sub(RESERVE_BYTES).min(total / DISK_DIVISOR)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retired_segments_take_a_share_of_the_disk_and_shrink_before_it_is_full() {
-        let space_mib = |free: u64| space_for((free << 20, 8_000 << 20), 500 << 20) >> 20;
-        assert_eq!([5_000, 132, 32, 0].map(space_mib), [1_000, 600, 500, 468]);
     }
 }

@@ -5,8 +5,8 @@
 //! each chunk from the clone instead, and gives up once writes have made the clone costly.
 
 use crate::background;
+use crate::storage::clones::CloneHandle;
 use crate::storage::datadir::create_private;
-use crate::storage::pacing::Allowance;
 use crate::storage::preallocate::delete_chunk;
 use crate::storage::spool::check_room;
 use crate::storage::values::corruption_in;
@@ -14,6 +14,7 @@ use crate::storage::writer::WriterHandle;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::ChunkRequest;
 use raft_kv_core::replica::Fetched;
+use raft_kv_core::replica::storage::CloneHolder;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
 use std::collections::BTreeMap;
@@ -50,17 +51,18 @@ impl Outgoing {
         report: impl Fn(Fetched) + Send + 'static,
     ) -> io::Result<Self> {
         let (sender, receiver) = sync_channel(REQUESTS_MAX);
-        let (allowance, path) = (writer.pacer.register(&snapshot.store), writer.dir.new_spool());
+        let handle = writer.clones.handle(CloneHolder::Transfer(snapshot.meta.last));
+        let path = writer.dir.new_spool();
         let shortages = (writer.shortages.clone(), writer.shortages.load(Ordering::Relaxed));
-        let values = writer.values.clone();
+        let report_corruption = handle.corruption_reporter();
         background::spawn("send", move || {
             let last = snapshot.meta.last;
             let mut transfer =
                 Transfer { path, receiver, waiting: BTreeMap::new(), report, shortages };
-            let ended = transfer.run(snapshot, chunk_bytes, allowance);
+            let ended = transfer.run(snapshot, chunk_bytes, handle);
             if let Err(Stop::Failed(error)) = ended {
                 warn!("a snapshot transfer starts again ({error}); check the disk and its space");
-                values.report_if_corrupt(&error);
+                report_corruption(&error);
                 (transfer.report)(Fetched::SpoolLost(last));
             }
             remove(&transfer.path);
@@ -108,24 +110,24 @@ impl<F: Fn(Fetched)> Transfer<F> {
         &mut self,
         snapshot: Snapshot,
         chunk_bytes: usize,
-        allowance: Allowance,
+        handle: CloneHandle,
     ) -> Result<(), Stop> {
         let bytes = snapshot.store.footprint().retained_bytes();
         let mut encoder = Encoder::new(snapshot, chunk_bytes);
-        let spooled = match self.write(&mut encoder, bytes, &allowance) {
+        let spooled = match self.write(&mut encoder, bytes, &handle) {
             Ok(spooled) => spooled,
             Err(Stop::Discarded) => return Ok(()),
             Err(Stop::Failed(error)) if corruption_in(&error).is_some() => return Err(error.into()),
             Err(Stop::Failed(error)) => {
                 let _ = fs::remove_file(&self.path);
-                while !allowance.is_costly() {
+                while !handle.is_costly() {
                     self.receive(CLONE_POLL_INTERVAL)?;
                     self.answer(|offset| encoder.chunk(offset).map_err(io::Error::other))?;
                 }
                 return Err(error.into());
             }
         };
-        drop((encoder, allowance));
+        drop((encoder, handle));
         loop {
             self.answer(|offset| spooled.read(offset).map(Some))?;
             self.check_space(0)?;
@@ -138,7 +140,7 @@ impl<F: Fn(Fetched)> Transfer<F> {
         &mut self,
         encoder: &mut Encoder,
         bytes: u64,
-        allowance: &Allowance,
+        handle: &CloneHandle,
     ) -> Result<Spooled, Stop> {
         self.check_space(bytes)?;
         let (mut file, mut chunks, mut end) = (create_private(&self.path)?, Vec::new(), 0);
@@ -150,7 +152,7 @@ impl<F: Fn(Fetched)> Transfer<F> {
             self.check_space(0)?;
             file.write_all(&chunk)?;
             // The file need not be durable, but a large write-back would delay the log's fsyncs.
-            if !allowance.advance(chunk.len()) && chunks.len() % 2 == 1 {
+            if !handle.advance(chunk.len()) && chunks.len() % 2 == 1 {
                 file.sync_data()?;
             }
             end += chunk.len() as u64;

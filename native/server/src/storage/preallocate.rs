@@ -181,18 +181,19 @@ impl Preallocator {
         self.retry_at.is_some() && self.ready.len() < SPARES_MIN
     }
 
-    /// Deletes spares to free `bytes` for a snapshot, which will free segments in turn. Returns
-    /// `false`, and does nothing, if that would take the last spare, or free another disk.
-    pub(super) fn lend(&mut self, bytes: u64) -> bool {
-        let count = bytes.div_ceil(SEGMENT_BYTES).max(1) as usize;
-        if count >= self.ready.len() || self.dir.log_path() != self.dir.path() {
-            return false;
-        }
+    /// How many spares are ready.
+    pub(super) fn spares(&self) -> usize {
+        self.ready.len()
+    }
+
+    /// Deletes `count` spares for the sake of a checkpoint, which will free segments in turn. The
+    /// log may have taken some since they were counted, and the last one always stays.
+    pub(super) fn lend(&mut self, count: usize) {
+        let count = count.min(self.ready.len().saturating_sub(1));
         for spare in self.ready.drain(..count) {
             let _ = fs::remove_file(spare);
         }
-        self.is_lending = true;
-        true
+        self.is_lending |= count > 0;
     }
 
     /// Lets the spares that [`Self::lend`] has deleted be created again.

@@ -1,17 +1,16 @@
 //! Encodes a backup of a running node, for a client that may read slowly.
 
-use crate::storage::capacity::free_and_total_bytes;
+use crate::storage::capacity::measure_volume;
+use crate::storage::clones::CloneHandle;
 use crate::storage::datadir::create_private;
-use crate::storage::pacing::Allowance;
-use crate::storage::values::ValueFiles;
 use crate::storage::writer::WriterHandle;
 use raft_kv_backup::{Backup, Chunk, Format, Source};
-use raft_kv_core::id::ClusterId;
-use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot};
+use raft_kv_core::id::{ClusterId, Ticket};
+use raft_kv_core::replica::storage::CloneHolder;
+use raft_kv_core::wal::Snapshot;
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use tracing::warn;
 
 /// The size of the chunks that are read from the temporary file.
@@ -25,9 +24,8 @@ const SEND_INTERVAL_BYTES: usize = 64 << 20;
 #[derive(Debug)]
 pub struct StateClone {
     pub(crate) snapshot: Snapshot,
-    allowance: Allowance,
+    handle: CloneHandle,
     spool: PathBuf,
-    values: Arc<ValueFiles>,
 }
 
 /// Removes the temporary file when it is dropped. It has a name so that it counts as the node's
@@ -42,18 +40,16 @@ impl Drop for Spool {
 
 /// Fails unless the temporary `file` can grow by `bytes`, and leave room for a segment of the log.
 pub(super) fn check_room(file: &Path, bytes: u64) -> io::Result<()> {
-    match file.parent().and_then(free_and_total_bytes) {
-        Some((free, _)) if free < bytes.saturating_add(SEGMENT_BYTES) => {
-            Err(io::ErrorKind::StorageFull.into())
-        }
-        _ => Ok(()),
-    }
+    let volume = file.parent().and_then(measure_volume);
+    let has_room = volume.is_none_or(|volume| volume.has_room_for_temporary(bytes));
+    if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }
 
 impl StateClone {
-    pub(crate) fn new(snapshot: Snapshot, writer: &WriterHandle) -> Self {
-        let allowance = writer.pacer.register(&snapshot.store);
-        Self { snapshot, allowance, spool: writer.dir.new_spool(), values: writer.values.clone() }
+    /// Takes the `snapshot` that the replica has registered for the backup with this `id`.
+    pub(crate) fn new(id: Ticket, snapshot: Snapshot, writer: &WriterHandle) -> Self {
+        let handle = writer.clones.handle(CloneHolder::Backup(id));
+        Self { snapshot, handle, spool: writer.dir.new_spool() }
     }
 
     /// Passes the backup to `send`, which returns a chunk that the client has not taken within a
@@ -68,8 +64,8 @@ impl StateClone {
         format: Format,
         send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
     ) -> io::Result<()> {
-        let values = self.values.clone();
-        self.encode(cluster, format, send).inspect_err(|error| values.report_if_corrupt(error))
+        let report_corruption = self.handle.corruption_reporter();
+        self.encode(cluster, format, send).inspect_err(report_corruption)
     }
 
     fn encode(
@@ -78,16 +74,16 @@ impl StateClone {
         format: Format,
         send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
     ) -> io::Result<()> {
-        let Self { snapshot, allowance, spool, .. } = self;
+        let Self { snapshot, handle, spool } = self;
         // Each byte is measured first, and encoded later.
-        let advance = |bytes| _ = allowance.advance(bytes / 2);
+        let advance = |bytes| _ = handle.advance(bytes / 2);
         let backup = Backup::new(Source::Cluster, cluster, snapshot);
         if let Some(warning) = format.warning(&backup) {
             warn!("in the snapshot, {warning}");
         }
         let (mut chunks, mut unsent) =
             (format.encode(&backup, advance).map_err(io::Error::other)?, None);
-        while unsent.is_none() || !allowance.is_costly() {
+        while unsent.is_none() || !handle.is_costly() {
             if unsent.is_none() {
                 unsent = chunks.next().transpose().map_err(io::Error::other)?;
                 unsent.iter().for_each(|(bytes, _)| advance(bytes.len()));
@@ -121,7 +117,7 @@ impl StateClone {
                 send_next()?;
             }
         }
-        drop((backup, allowance));
+        drop((backup, handle));
         while send_next()? {}
         Ok(())
     }

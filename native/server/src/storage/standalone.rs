@@ -4,24 +4,30 @@ use crate::error::NodeError;
 use crate::fatal::Fatal;
 use crate::identity::Identity;
 use crate::storage::recovery::{self, StoredState};
-use crate::storage::undo::UndoQueue;
-use crate::storage::writer::{self, DiskState, WriterHandle};
+use crate::storage::reports::Reports;
+use crate::storage::writer::{self, DiskState, OpenLog, WriterHandle};
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::WriteSeq;
 use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::replica::ValueInput;
+use raft_kv_core::replica::storage::{StorageInput, StorageTask};
 use raft_kv_core::values::FileSet;
 use raft_kv_core::wal::{DiskWrite, SEGMENT_BYTES, Snapshot, Wal};
 use std::path::Path;
+use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
+use std::time::Duration;
 use tokio::runtime::{self, Runtime};
 use tokio::sync::watch;
+
+/// How often a wait for a report checks that the writer is still running.
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A data directory with its writer thread. All methods block.
 #[derive(Debug)]
 pub struct StandaloneStorage {
     writer: WriterHandle,
     progress: watch::Receiver<DiskState>,
+    reports: Receiver<StorageInput>,
     thread: JoinHandle<()>,
     fatal: Fatal,
     last_write: WriteSeq,
@@ -42,12 +48,12 @@ impl StandaloneStorage {
         let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
         let current = replayed.tail.segments.last().map(|(number, _)| *number);
         let fatal = Fatal::default();
-        let (undo, _) = UndoQueue::new();
-        let fsyncs = Default::default();
-        let (writer, progress, thread) =
-            writer::start(dir, (wal, log), current, spares, 1, fsyncs, undo, fatal.clone())
-                .map_err(NodeError::cannot_start)?;
-        Ok(Self { writer, progress, thread, fatal, last_write: WriteSeq(0), runtime })
+        let (sender, reports) = channel();
+        let report = Reports::new(move |input| _ = sender.send(input));
+        let log = OpenLog { dir, wal, found: log, current, spares };
+        let started = writer::start(log, Default::default(), report, fatal.clone());
+        let (writer, progress, thread) = started.map_err(NodeError::cannot_start)?;
+        Ok(Self { writer, progress, reports, thread, fatal, last_write: WriteSeq(0), runtime })
     }
 
     /// Loads the snapshot that the log names as `meta`, as a sole member does.
@@ -55,15 +61,14 @@ impl StandaloneStorage {
     /// # Errors
     /// The snapshot or one of its value files cannot be read.
     pub fn load(&self, meta: SnapshotMeta, limits: ValueLimits) -> Result<Snapshot, NodeError> {
-        // The report of an earlier checkpoint would keep its files from being deleted.
-        self.writer.values.take_reports();
         let mut state = StoredState::of(&self.writer.dir, meta);
         state.is_sole_member = true;
         let loaded = state.read(&self.writer.values, limits, || true);
         loaded.map_err(|error| NodeError::other(format!("cannot load the snapshot: {error:?}")))
     }
 
-    /// Makes `write` durable. If it has a local snapshot, that checkpoint is only started.
+    /// Makes `write` durable. If it has a local snapshot, that checkpoint is only prepared,
+    /// and no other may follow.
     ///
     /// # Errors
     /// The writer has stopped after a failure.
@@ -76,22 +81,26 @@ impl StandaloneStorage {
         Ok(())
     }
 
-    /// Saves `snapshot` as a checkpoint, and returns its value files once it is committed.
+    /// Writes a checkpoint of `snapshot`, and returns its value files once it is committed. On a
+    /// full disk, it tries again and again.
     ///
     /// # Errors
     /// The writer has stopped after a failure.
     pub fn checkpoint(&mut self, snapshot: Snapshot) -> Result<FileSet, NodeError> {
-        let index = snapshot.meta.last.index;
-        self.write(DiskWrite { snapshot: Some(Box::new(snapshot)), ..DiskWrite::default() })?;
+        let write = DiskWrite { snapshot: Some(Box::new(snapshot)), ..DiskWrite::default() };
+        self.write(write.clone())?;
         loop {
-            for report in self.writer.values.take_reports() {
-                if let ValueInput::Saved { last, files } = report
-                    && last == index
-                {
-                    return Ok(files);
+            match self.reports.recv_timeout(FAILURE_POLL_INTERVAL) {
+                Ok(StorageInput::CheckpointPrepared) => {
+                    self.writer.execute(StorageTask::CommitCheckpoint)
                 }
+                Ok(StorageInput::CheckpointFailed(_)) => {
+                    self.writer.execute(StorageTask::RetryCheckpoint)
+                }
+                Ok(StorageInput::CheckpointSkipped) => self.write(write.clone())?,
+                Ok(StorageInput::CheckpointCommitted { files, .. }) => return Ok(files),
+                Ok(_) | Err(_) => self.fatal.check()?,
             }
-            self.wait_for_progress()?;
         }
     }
 

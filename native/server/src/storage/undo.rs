@@ -13,13 +13,14 @@ use crate::fatal::Fatal;
 use crate::identity::Identity;
 use crate::storage::datadir::{DIRECTORY_MODE, DataDir, create_private, is_full};
 use crate::storage::name::hex;
+use crate::storage::reports::Reports;
 use crate::storage::values::corruption_in;
 use crate::storage::writer::disk_error;
 use crate::throttle::Throttle;
 use crate::{background, descriptors};
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt};
 use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::replica::UndoInput;
+use raft_kv_core::replica::storage::{StorageInput, UndoInput};
 use raft_kv_core::store::undo::{
     Removal, UndoDirectory, UndoFailure, UndoFile, UndoHistory, UndoSettings, UndoTask, UndoWrite,
 };
@@ -58,7 +59,7 @@ pub(crate) struct UndoTasks(Receiver<Message>);
 enum Message {
     Task(UndoTask),
     /// Is dropped once the earlier tasks are done and reported.
-    Barrier(#[allow(dead_code, reason = "dropping it is the signal")] Sender<()>),
+    Wait(#[allow(dead_code, reason = "dropping it is the signal")] Sender<()>),
 }
 
 impl UndoQueue {
@@ -78,7 +79,7 @@ impl UndoQueue {
     /// the node's [`Fatal`] is set before this returns.
     pub(crate) fn wait(&self) {
         let (sender, receiver) = channel();
-        drop(self.0.send(Message::Barrier(sender)));
+        drop(self.0.send(Message::Wait(sender)));
         let _ = receiver.recv();
     }
 }
@@ -219,7 +220,7 @@ impl UndoWriter {
         Ok(Some((writer, history)))
     }
 
-    /// Starts the thread that executes `tasks`, and passes their results to `report`. It stops the
+    /// Starts the thread that executes `tasks`, and sends their results to `reports`. It stops the
     /// node on any failure but a full disk.
     ///
     /// # Errors
@@ -227,7 +228,7 @@ impl UndoWriter {
     pub(crate) fn start(
         self,
         tasks: UndoTasks,
-        report: impl Fn(UndoInput) + Send + 'static,
+        reports: Reports,
         fatal: Fatal,
     ) -> io::Result<JoinHandle<()>> {
         background::spawn("undo", move || {
@@ -236,7 +237,10 @@ impl UndoWriter {
             let result: Option<Result<(), (PathBuf, io::Error)>> = fatal.catch_panic(|| {
                 for message in &tasks.0 {
                     if let Message::Task(task) = message {
-                        self.execute(task)?.into_iter().for_each(&report);
+                        let result = self.execute(task)?;
+                        result
+                            .into_iter()
+                            .for_each(|input| reports.send(StorageInput::Undo(input)));
                     }
                 }
                 Ok(())
@@ -249,6 +253,7 @@ impl UndoWriter {
 
     fn execute(&self, task: UndoTask) -> Result<Option<UndoInput>, (PathBuf, io::Error)> {
         let (last, result) = match task {
+            UndoTask::Barrier(index) => return Ok(Some(UndoInput::BarrierPassed(index))),
             UndoTask::Remove(last, reason) => (last, self.remove(last, reason).map(|()| None)),
             UndoTask::Write(write) => {
                 let last = write.last();

@@ -2,8 +2,9 @@
 //!
 //! A file is deleted once nothing holds it. Every clone of the store holds its own files, and this
 //! module holds those that the committed snapshot lists. A backup can therefore read a file that a
-//! later save has replaced, and a file that a crash has left behind goes after the next start.
-//! Only the writer thread deletes them. It also commits checkpoints, and stops if a commit fails.
+//! later checkpoint has replaced, and a file that a crash has left behind goes after the next
+//! start. Only the writer thread deletes them. It also commits checkpoints, and stops if a commit
+//! fails.
 //!
 //! A file is opened for each read, so any number of them takes no descriptors.
 
@@ -11,7 +12,6 @@ use crate::descriptors;
 use crate::storage::datadir::{DataDir, create_private, is_full, sync_directory, value_file};
 use crate::storage::name::{Name, own_files};
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
-use raft_kv_core::replica::ValueInput;
 use raft_kv_core::values::{CorruptFile, FileSet, SharedFile, ValueDirectory};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -41,8 +41,6 @@ struct State {
     found: BTreeMap<u64, Arc<ValueFile>>,
     /// The files of the latest checkpoint that this process has committed.
     committed: FileSet,
-    /// What the driver has yet to pass to the replica.
-    reports: Vec<ValueInput>,
 }
 
 /// A file that is read by its path.
@@ -117,24 +115,15 @@ impl ValueFiles {
         unused.map(|(_, file)| file.path.clone()).collect()
     }
 
-    /// Queues an input for the replica. The driver takes it when it next wakes.
-    pub(super) fn report(&self, input: ValueInput) {
-        self.state().reports.push(input);
+    /// The files of the latest checkpoint that this process has committed.
+    pub(super) fn committed(&self) -> FileSet {
+        self.state().committed.clone()
     }
 
-    /// Has the replica repair a file, if `error` says that one is corrupt.
-    pub(super) fn report_if_corrupt(&self, error: &io::Error) {
-        self.state().reports.extend(corruption_in(error).map(ValueInput::Corrupt));
-    }
-
-    pub(crate) fn take_reports(&self) -> Vec<ValueInput> {
-        std::mem::take(&mut self.state().reports)
-    }
-
-    /// The directory for one save or load. `on_written` gets the length of each block, and returns
+    /// The directory for one flush or load. `on_written` gets the length of each block, and returns
     /// whether the log is waiting for it.
-    pub(crate) fn session<F: FnMut(usize) -> bool>(&self, on_written: F) -> Session<'_, F> {
-        Session { files: self, on_written, failure: None }
+    pub(crate) fn directory<F: FnMut(usize) -> bool>(&self, on_written: F) -> Directory<'_, F> {
+        Directory { files: self, on_written, failure: None }
     }
 
     /// Creates an empty file with a new number.
@@ -157,13 +146,13 @@ pub(crate) fn corruption_in(error: &io::Error) -> Option<CorruptFile> {
 }
 
 /// Reads and creates value files, and remembers why that has failed.
-pub(crate) struct Session<'a, F> {
+pub(crate) struct Directory<'a, F> {
     files: &'a ValueFiles,
     on_written: F,
     failure: Option<io::Error>,
 }
 
-impl<F: FnMut(usize) -> bool> Session<'_, F> {
+impl<F: FnMut(usize) -> bool> Directory<'_, F> {
     /// The cause of the latest [`NoSpace`], which may be any error.
     pub(crate) fn take_failure(&mut self) -> io::Error {
         self.failure.take().unwrap_or_else(|| ErrorKind::StorageFull.into())
@@ -195,7 +184,7 @@ impl<F: FnMut(usize) -> bool> Session<'_, F> {
     }
 }
 
-impl<F: FnMut(usize) -> bool> ValueDirectory for Session<'_, F> {
+impl<F: FnMut(usize) -> bool> ValueDirectory for Directory<'_, F> {
     fn open(&self, number: u64) -> SharedFile {
         let state = &mut *self.files.state();
         // A new file must not take the number of one that is missing.

@@ -1,31 +1,33 @@
 //! The writer thread: executes writes in order, with one fsync for all that are queued (group
-//! commit), and reports how far the log is durable and whether the disk is full.
+//! commit), and reports how far the log is durable and whether the disk is full. Between them it
+//! executes the replica's [storage tasks](StorageTask).
 //!
 //! On a full disk the writer retries until there is free space. Any other I/O error stops the
 //! node: the state after a failed fsync is unknown, and a retry can falsely succeed. So
 //! does the removal of a file that recovery needs, which is checked after every fsync.
 
+mod checkpoint;
+mod incoming;
 mod purge;
-mod saves;
 
 use crate::descriptors;
 use crate::error::NodeError;
 use crate::fatal::Fatal;
 use crate::metrics::Fsyncs;
+use crate::storage::clones::Clones;
 use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::live_files::{Fingerprint, LiveFiles};
 use crate::storage::name::{IDENTITY, Name};
 use crate::storage::old_entries::{FoundLog, OldEntries};
-use crate::storage::pacing::{Allowance, Pacer};
 use crate::storage::preallocate::Preallocator;
-use crate::storage::undo::UndoQueue;
+use crate::storage::reports::Reports;
 use crate::storage::values::ValueFiles;
-use purge::Purges;
+use checkpoint::Checkpoint;
+use purge::FinishingPurge;
 use raft_kv_core::id::{EntryId, Index, WriteSeq};
-use raft_kv_core::raft::LogSize;
+use raft_kv_core::replica::storage::{StorageInput, StorageTask};
 use raft_kv_core::values::FileSet;
 use raft_kv_core::wal::{DiskWrite, Op, Wal};
-use saves::Saves;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;
@@ -34,7 +36,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -68,14 +70,12 @@ pub(crate) struct DiskState {
 /// A handle to the writer thread.
 #[derive(Debug)]
 pub(crate) struct WriterHandle {
-    queue: SyncSender<Job>,
+    /// The replica bounds its length.
+    queue: Sender<Job>,
     /// The commit index for the next sync marker.
     commit: Arc<AtomicU64>,
-    purge: Arc<AtomicU64>,
     pub(crate) dir: Arc<DataDir>,
-    pub(crate) pacer: Arc<Pacer>,
-    /// A local snapshot is logged only after the tasks in this queue.
-    pub(crate) undo: UndoQueue,
+    pub(crate) clones: Arc<Clones>,
     pub(crate) old_entries: Arc<OldEntries>,
     pub(crate) values: Arc<ValueFiles>,
     /// Counts the writes that have failed for lack of space.
@@ -84,8 +84,8 @@ pub(crate) struct WriterHandle {
 
 #[derive(Debug)]
 enum Job {
-    /// A write, and the registration of its snapshot.
-    Write(Box<DiskWrite>, Option<Allowance>),
+    Write(Box<DiskWrite>),
+    Task(StorageTask),
     RemoveQuarantined,
 }
 
@@ -93,14 +93,19 @@ impl WriterHandle {
     /// Queues a write. Never blocks.
     ///
     /// A local snapshot only compacts the log, which holds the same information until then. It is
-    /// therefore saved in the background, and the write counts as durable without it. A snapshot
-    /// from the leader holds new state, and is saved before the write is reported as durable.
-    ///
-    /// # Panics
-    /// If the core exceeds its limit on writes in flight.
+    /// therefore prepared in the background, and the write counts as durable without it. A snapshot
+    /// from the leader holds new state, and is stored before the write is reported as durable.
     pub(crate) fn write(&self, write: DiskWrite) {
-        let registration = write.snapshot.is_some().then(|| self.pacer.register_waiting());
-        self.enqueue(Job::Write(Box::new(write), registration));
+        self.enqueue(Job::Write(Box::new(write)));
+    }
+
+    /// Queues a task behind the writes so far. Never blocks.
+    pub(crate) fn execute(&self, task: StorageTask) {
+        match task {
+            // This must not wait for the disk, which may be what the holder has to hurry for.
+            StorageTask::Hurry(holder) => self.clones.hurry(holder),
+            task => self.enqueue(Job::Task(task)),
+        }
     }
 
     /// Sets the index up to which entries are committed and durable, for the next sync marker.
@@ -108,56 +113,59 @@ impl WriterHandle {
         self.commit.store(commit.0, Ordering::Relaxed);
     }
 
-    /// Sets the index of the latest purge. The node must have applied it, and have it on disk.
-    pub(crate) fn set_purge(&self, index: Index) {
-        self.purge.store(index.0, Ordering::Relaxed);
-    }
-
-    /// Deletes the quarantined files in the background. Must be called at most once.
+    /// Deletes the quarantined files in the background.
     pub(crate) fn remove_quarantined(&self) {
         self.enqueue(Job::RemoveQuarantined);
     }
 
     fn enqueue(&self, job: Job) {
         // If the thread has failed, the node is stopping, and the job never counts as durable.
-        let is_full = matches!(self.queue.try_send(job), Err(TrySendError::Full(_)));
-        assert!(!is_full, "the queue has a slot for each write in flight, and one more");
+        let _ = self.queue.send(job);
     }
 }
 
-/// Starts the writer thread, with `current` as the segment in which the log ends.
+/// A log that recovery has opened, and in which the writer continues.
+pub(crate) struct OpenLog {
+    pub(crate) dir: DataDir,
+    pub(crate) wal: Wal,
+    pub(crate) found: FoundLog,
+    /// The segment in which it ends.
+    pub(crate) current: Option<u64>,
+    pub(crate) spares: Vec<PathBuf>,
+}
+
+/// Starts the writer thread.
 ///
-/// At most `writes_max` writes may be in flight. After the returned [`WriterHandle`] is dropped,
-/// the thread finishes the queued writes and exits. It times its fsyncs in `fsyncs`. After a
-/// failure it sets `fatal`, and reports nothing more as durable.
+/// After the returned [`WriterHandle`] is dropped, the thread finishes the queued writes and exits.
+/// It times its fsyncs in `fsyncs`, and sends the results of tasks to `reports`. After a failure it
+/// sets `fatal`, and reports nothing more as durable.
 ///
 /// # Errors
 /// The current segment cannot be opened, or a thread cannot be spawned.
-#[allow(clippy::too_many_arguments)]
 pub(crate) fn start(
-    dir: DataDir,
-    (wal, log): (Wal, FoundLog),
-    current: Option<u64>,
-    spares: Vec<PathBuf>,
-    writes_max: usize,
+    OpenLog { dir, wal, found, current, spares }: OpenLog,
     fsyncs: Arc<Fsyncs>,
-    undo: UndoQueue,
+    reports: Reports,
     fatal: Fatal,
 ) -> io::Result<(WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>)> {
-    let (queue, jobs) = sync_channel(writes_max + 1);
-    let (report, state) = watch::channel(DiskState::default());
-    let (dir, commit) = (Arc::new(dir), Arc::new(AtomicU64::new(0)));
+    if let Some(index) = purge::read_record(&dir, found.salt) {
+        reports.send(StorageInput::PurgeComplete(index));
+    }
+    let (queue, jobs) = channel();
+    let (progress, state) = watch::channel(DiskState::default());
+    let dir = Arc::new(dir);
     let open = |number| File::options().write(true).open(dir.segment(number));
-    let (retired, salt) = (log.first_kept..log.first_live, log.salt);
-    let old_entries = Arc::new(OldEntries::new(Arc::downgrade(&dir), log));
+    let retired = Retired {
+        segments: found.first_kept..found.first_live,
+        snapshot: None,
+        checked_at: Instant::now(),
+    };
     let handle = WriterHandle {
         queue,
-        commit: commit.clone(),
-        purge: Arc::default(),
+        commit: Arc::default(),
         dir: dir.clone(),
-        pacer: Arc::default(),
-        undo,
-        old_entries: old_entries.clone(),
+        clones: Arc::new(Clones::new(reports.clone())),
+        old_entries: Arc::new(OldEntries::new(Arc::downgrade(&dir), found)),
         values: Arc::new(ValueFiles::new(&dir)?),
         shortages: Arc::default(),
     };
@@ -169,30 +177,25 @@ pub(crate) fn start(
         preallocator: Preallocator::start(&dir, spares)?,
         dir,
         wal,
-        commit,
+        commit: handle.commit.clone(),
         jobs,
         deferred: VecDeque::new(),
-        report,
+        progress,
+        reports,
         fsyncs,
-        saves: Saves::default(),
-        purges: Purges::new(handle.purge.clone(), salt),
-        pacer: handle.pacer.clone(),
-        undo: handle.undo.clone(),
+        checkpoint: Checkpoint::None,
+        purge: None,
+        clones: handle.clones.clone(),
         values: handle.values.clone(),
-        has_installed: false,
         incoming: None,
         is_marked: false,
-        has_unsynced: false,
-        is_dir_dirty: false,
-        retire: None,
-        old_entries,
+        unsynced: Unsynced::default(),
+        old_entries: handle.old_entries.clone(),
         shortages: handle.shortages.clone(),
         retired,
-        retired_snapshot: None,
-        retained_at: Instant::now(),
-        fatal,
     };
-    let thread = thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run())?;
+    let run = move || writer.run(&fatal);
+    let thread = thread::Builder::new().name("disk".to_owned()).spawn(run)?;
     Ok((handle, state, thread))
 }
 
@@ -203,7 +206,8 @@ struct Writer {
     jobs: Receiver<Job>,
     /// Jobs received while waiting for free space.
     deferred: VecDeque<Job>,
-    report: watch::Sender<DiskState>,
+    progress: watch::Sender<DiskState>,
+    reports: Reports,
     fsyncs: Arc<Fsyncs>,
     /// The open segments: the current one, and its predecessors until the next fsync.
     segments: BTreeMap<u64, File>,
@@ -212,40 +216,50 @@ struct Writer {
     last_written: Option<Fingerprint>,
     last_synced: Option<Fingerprint>,
     preallocator: Preallocator,
-    saves: Saves,
-    purges: Purges,
-    pacer: Arc<Pacer>,
-    undo: UndoQueue,
+    checkpoint: Checkpoint,
+    purge: Option<FinishingPurge>,
+    clones: Arc<Clones>,
     values: Arc<ValueFiles>,
-    /// Whether the next fsync makes a leader's snapshot the node's state.
-    has_installed: bool,
     /// The file for the chunks of a leader's snapshot.
     incoming: Option<File>,
     /// Whether the log ends in a sync marker that covers all entries as committed. The marker lets
     /// recovery tell corruption of the last record from a torn tail.
     is_marked: bool,
-    /// Whether anything was written since the last fsync.
-    has_unsynced: bool,
-    /// Whether the next fsync must include the directory.
-    is_dir_dirty: bool,
-    /// The first segment and the snapshot still needed. Older files are retired after the next
-    /// fsync.
-    retire: Option<(u64, Option<EntryId>)>,
+    unsynced: Unsynced,
     old_entries: Arc<OldEntries>,
     shortages: Arc<AtomicU64>,
-    /// The segments that are retired but kept, and the snapshot with which the last was retired.
-    retired: Range<u64>,
-    retired_snapshot: Option<EntryId>,
-    /// When it was last checked that they are needed and have space.
-    retained_at: Instant,
-    fatal: Fatal,
+    retired: Retired,
+}
+
+/// What the next fsync has to cover, and what follows from it.
+#[derive(Default)]
+struct Unsynced {
+    has_records: bool,
+    /// Whether a segment has got its name, so that the directory must be synced too.
+    has_new_segment: bool,
+    /// Whether the fsync makes a leader's snapshot the node's state.
+    has_installed: bool,
+    /// The first segment and the snapshot still needed. Older files are retired after the fsync.
+    retire: Option<(u64, Option<EntryId>)>,
+}
+
+/// The segments that recovery does not need, but that are kept for lagging nodes.
+struct Retired {
+    segments: Range<u64>,
+    /// The snapshot with which the last of them was retired.
+    snapshot: Option<EntryId>,
+    /// When it was last checked that they are still wanted.
+    checked_at: Instant,
 }
 
 impl Writer {
-    fn run(mut self) {
-        let fatal = self.fatal.clone();
+    fn run(mut self, fatal: &Fatal) {
         match fatal.catch_panic(|| self.run_batches()) {
-            Some(Ok(())) => self.preallocator.stop(),
+            Some(Ok(())) => {
+                // The log has all that an unfinished checkpoint would have had.
+                self.discard_checkpoint();
+                self.preallocator.stop();
+            }
             Some(Err(error)) => {
                 fatal.set(error);
                 self.preallocator.abort();
@@ -253,7 +267,7 @@ impl Writer {
             None => self.preallocator.abort(),
         }
         // That thread shares the lock on the directory.
-        let _ = self.saves.abandon();
+        self.checkpoint.abandon();
     }
 
     /// Runs until shutdown or the first failure.
@@ -291,22 +305,21 @@ impl Writer {
             self.check_files().map_err(Failure::Lost)?;
         }
         self.poll_preallocator()?;
-        if self.retained_at.elapsed() >= POLL_INTERVAL {
+        if self.retired.checked_at.elapsed() >= POLL_INTERVAL {
             self.release_retired(self.preallocator.is_full());
-            if self.purges.is_pending() && !is_shutdown {
-                self.poll_purge()?;
-            }
+            self.poll_purge()?;
         }
-        self.poll_snapshot_save(is_shutdown)?;
+        self.poll_checkpoint()?;
         let mut jobs: Vec<Job> = first.into_iter().chain(self.deferred.drain(..)).collect();
         jobs.extend(self.jobs.try_iter());
         let mut durable = None;
         for job in jobs {
             match job {
-                Job::Write(write, _registration) => {
+                Job::Write(write) => {
                     durable = Some(write.seq);
                     self.append(*write)?;
                 }
+                Job::Task(task) => self.execute_task(task)?,
                 Job::RemoveQuarantined => {
                     let files = self.dir.quarantined_files();
                     let files = files.map_err(|error| Failure::new(self.dir.path(), error))?;
@@ -333,20 +346,36 @@ impl Writer {
         Ok(!is_shutdown)
     }
 
+    fn execute_task(&mut self, task: StorageTask) -> Result<(), Failure> {
+        match task {
+            StorageTask::CommitCheckpoint => self.commit_checkpoint()?,
+            StorageTask::RetryCheckpoint => self.retry_checkpoint(),
+            StorageTask::DiscardCheckpoint => self.discard_checkpoint(),
+            StorageTask::LendSpares(count) => self.preallocator.lend(count),
+            StorageTask::EndLoan => self.preallocator.end_loan(),
+            StorageTask::StartSegment { purge } => self.start_segment(purge)?,
+            StorageTask::FinishPurge { purge, first_segment } => {
+                self.finish_purge(purge, first_segment)?;
+            }
+            StorageTask::Hurry(_) => unreachable!("the handle does not queue it"),
+        }
+        Ok(())
+    }
+
     fn poll_preallocator(&mut self) -> Result<(), Failure> {
         self.preallocator.poll().map_err(|error| Failure::new(self.dir.path(), error))
     }
 
-    /// Deletes the unused value files. Recycles the retired segments that nobody needs, or for
-    /// which the disk has no space.
+    /// Deletes the unused value files. Recycles the retired segments that the replica does not want
+    /// kept, or all of them if the disk `is_full`.
     fn release_retired(&mut self, is_full: bool) {
-        self.retained_at = Instant::now();
+        self.retired.checked_at = Instant::now();
         self.preallocator.remove(self.values.take_unused());
-        if !self.retired.is_empty() {
-            let keeps_none = is_full || self.purges.forbids(self.retired.start);
-            let first = self.old_entries.retain(&self.dir, self.retired.clone(), keeps_none);
-            if std::mem::replace(&mut self.retired.start, first) != first {
-                self.preallocator.retire(self.retired.clone(), self.retired_snapshot);
+        if !self.retired.segments.is_empty() {
+            let kept = self.old_entries.retain(self.retired.segments.clone(), is_full);
+            if kept != self.retired.segments {
+                self.retired.segments = kept.clone();
+                self.preallocator.retire(kept, self.retired.snapshot);
             }
         }
     }
@@ -363,8 +392,8 @@ impl Writer {
             return (Some(job), false, false);
         }
         let must_poll = self.preallocator.needs_polling()
-            || !self.saves.is_idle()
-            || self.purges.is_pending()
+            || self.checkpoint.is_preparing()
+            || self.purge.is_some()
             || (!self.is_marked && !self.preallocator.is_full());
         let timeout = match must_poll {
             // Each poll deletes one chunk, and a purge may leave gigabytes to delete.
@@ -380,17 +409,10 @@ impl Writer {
     }
 
     fn append(&mut self, mut write: DiskWrite) -> Result<(), Failure> {
-        if write.installed.is_some() {
-            // A local snapshot in progress is older than the leader's, so it is never logged.
-            let abandoned = self.saves.abandon()?;
-            self.preallocator.remove(Vec::from_iter(abandoned));
-            self.has_installed = true;
-            self.preallocator.end_loan();
-        } else if let Some(snapshot) = write.snapshot.take() {
-            self.save_in_background(snapshot);
+        self.unsynced.has_installed |= write.installed.is_some();
+        if let Some(snapshot) = write.snapshot.take() {
+            self.prepare_checkpoint(snapshot);
         }
-        let received: usize = write.received.iter().map(|(_, bytes)| bytes.len()).sum();
-        self.pacer.spend(LogSize::of(&write.entries).memory() + received);
         let ops = self.wal.append(&write);
         self.old_entries.add_write(&write, &ops);
         self.execute(ops)
@@ -399,7 +421,9 @@ impl Writer {
     fn execute(&mut self, ops: Vec<Op>) -> Result<(), Failure> {
         for op in ops {
             match op {
-                Op::StoreSnapshot(_) => unreachable!("local snapshots are saved in the background"),
+                Op::StoreSnapshot(_) => {
+                    unreachable!("local snapshots are stored in the background")
+                }
                 Op::Receive { offset, bytes } => {
                     self.retry_while_full(|writer| writer.receive(offset, &bytes))?;
                 }
@@ -412,10 +436,13 @@ impl Writer {
                     let bytes = padded(offset, bytes);
                     // Copy-on-write file systems need free space even for a preallocated segment.
                     self.retry_while_full(|writer| writer.write(number, offset, &bytes))?;
-                    (self.has_unsynced, self.is_marked) = (true, false);
+                    self.unsynced.has_records = true;
+                    self.is_marked = false;
                     self.last_written = Fingerprint::of(number, offset, &bytes);
                 }
-                Op::Retire { segment, snapshot } => self.retire = Some((segment, snapshot)),
+                Op::Retire { segment, snapshot } => {
+                    self.unsynced.retire = Some((segment, snapshot))
+                }
             }
         }
         Ok(())
@@ -472,15 +499,16 @@ impl Writer {
         };
         let file = open().map_err(|error| Failure::new(&path, error))?;
         self.segments.insert(number, file);
-        self.is_dir_dirty = true;
+        self.unsynced.has_new_segment = true;
         Ok(())
     }
 
     /// Fsyncs everything written so far, and only then retires the files that became obsolete.
     fn sync(&mut self) -> Result<(), Failure> {
-        if !std::mem::take(&mut self.has_unsynced) {
+        if !self.unsynced.has_records {
             return Ok(());
         }
+        let unsynced = std::mem::take(&mut self.unsynced);
         self.sync_received()?;
         for (number, file) in &self.segments {
             let started_at = Instant::now();
@@ -490,7 +518,7 @@ impl Writer {
         self.check_files().map_err(Failure::Lost)?;
         self.last_synced = self.last_written;
         let dir_error = |error| Failure::new(self.dir.path(), error);
-        if std::mem::take(&mut self.is_dir_dirty) {
+        if unsynced.has_new_segment {
             self.dir.sync().map_err(dir_error)?;
             if self.segments.keys().eq([&1]) {
                 self.dir
@@ -503,29 +531,29 @@ impl Writer {
             }
         }
         self.wal.on_synced();
-        if std::mem::take(&mut self.has_installed) {
+        if unsynced.has_installed {
             self.values.on_committed(FileSet::default());
         }
         while self.segments.len() > 1 {
             self.segments.pop_first();
         }
-        if let Some((segment, snapshot)) = self.retire.take() {
+        if let Some((segment, snapshot)) = unsynced.retire {
             self.live_files.retire(segment, snapshot);
             if let Some(last) = snapshot {
                 self.live_files
                     .track(Name::Snapshot(last), self.dir.snapshot(last))
                     .map_err(dir_error)?;
             }
-            let retired = self.retired.start.max(1).min(segment)..segment;
-            let first = self.old_entries.retain(&self.dir, retired, self.preallocator.is_full());
-            (self.retired, self.retired_snapshot) = (first..segment, snapshot);
-            self.preallocator.retire(first..segment, snapshot);
+            let retired = self.retired.segments.start.max(1).min(segment)..segment;
+            self.retired.segments = self.old_entries.retain(retired, self.preallocator.is_full());
+            self.retired.snapshot = snapshot;
+            self.preallocator.retire(self.retired.segments.clone(), snapshot);
         }
         Ok(())
     }
 
     fn publish(&self, durable: Option<WriteSeq>, is_full: bool) {
-        self.report.send_if_modified(|state| {
+        self.progress.send_if_modified(|state| {
             let before = *state;
             *state = DiskState { durable: durable.unwrap_or(before.durable), is_full };
             *state != before

@@ -5,7 +5,7 @@ use super::state::{RecoveryError, StoredSnapshot, read_error, replay_error};
 use crate::descriptors;
 use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::undo::UndoQueue;
-use crate::storage::values::{Session, ValueFiles};
+use crate::storage::values::{Directory, ValueFiles};
 use crate::throttle::Throttle;
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::EntryId;
@@ -98,7 +98,7 @@ impl StoredState {
         limits: ValueLimits,
         proceed: impl Fn() -> bool,
     ) -> Result<Snapshot, RecoveryError> {
-        let files = &mut values.session(|_| false);
+        let files = &mut values.directory(|_| false);
         let is_disk_full = Cell::new(false);
         let spill = |store: &mut Store, files: &mut _| spill(store, files, &is_disk_full, &proceed);
         let spill_whole = |store: &mut Store, files: &mut _| {
@@ -148,7 +148,7 @@ impl StoredState {
 /// memory as far as the store's limit allows, so that the node can still serve. Then it waits.
 fn spill(
     store: &mut Store,
-    files: &mut Session<'_, impl FnMut(usize) -> bool>,
+    files: &mut Directory<'_, impl FnMut(usize) -> bool>,
     is_disk_full: &Cell<bool>,
     proceed: impl Fn() -> bool,
 ) -> io::Result<()> {

@@ -2,10 +2,12 @@ use super::*;
 use crate::error::NodeErrorKind as Kind;
 use crate::fatal::Fatal;
 use crate::identity::Origin;
-use crate::storage::undo::UndoQueue;
+use crate::storage::reports::Reports;
 use crate::storage::writer;
+use crate::storage::writer::OpenLog;
 use raft_kv_core::id::{EntryId, Incarnation, Index, Term, WriteSeq};
 use raft_kv_core::raft::{Entry, HardState, Payload, SnapshotMeta};
+use raft_kv_core::replica::storage::{StorageInput, StorageTask};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{DiskWrite, SEGMENT_BYTES, Snapshot, Wal};
 use rustix::fs::{Timespec, Timestamps, futimens};
@@ -103,17 +105,12 @@ fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
     let opened = open(directory.path(), &identity(1));
     let wal = Wal::resume(identity(1).owner(), 7, SEGMENT_BYTES, &opened.replayed);
     let fatal = Fatal::default();
-    let (disk, mut state, thread) = writer::start(
-        opened.dir,
-        (wal, opened.log),
-        None,
-        opened.spares,
-        4,
-        Default::default(),
-        UndoQueue::new().0,
-        fatal.clone(),
-    )
-    .unwrap();
+    let (sender, reports) = std::sync::mpsc::channel();
+    let report = Reports::new(move |input| _ = sender.send(input));
+    let log =
+        OpenLog { dir: opened.dir, wal, found: opened.log, current: None, spares: opened.spares };
+    let (disk, mut state, thread) =
+        writer::start(log, Default::default(), report, fatal.clone()).unwrap();
     let hard_state = Some(HardState { term: Term(3), vote: None });
     let entries = vec![noop(3), noop(3)];
     let (seq, first) = (WriteSeq(1), Index(1));
@@ -126,6 +123,8 @@ fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
         let meta = SnapshotMeta { last, time, configuration: Default::default() };
         let snapshot = Some(Box::new(Snapshot { meta, store: Default::default() }));
         disk.write(DiskWrite { seq: WriteSeq(2), snapshot, ..Default::default() });
+        assert_eq!(reports.recv(), Ok(StorageInput::CheckpointPrepared));
+        disk.execute(StorageTask::CommitCheckpoint);
     }
     drop(disk);
     thread.join().unwrap();

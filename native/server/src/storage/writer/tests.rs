@@ -28,6 +28,7 @@ fn snapshot_in(path: &Path) -> Option<Box<Snapshot>> {
 struct Running {
     disk: WriterHandle,
     state: watch::Receiver<DiskState>,
+    reports: Receiver<StorageInput>,
     thread: JoinHandle<()>,
     fatal: Fatal,
 }
@@ -38,18 +39,17 @@ impl Running {
         let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
         let current = replayed.tail.segments.last().map(|(number, _)| *number);
         let fatal = Fatal::default();
-        let (disk, state, thread) = start(
-            dir,
-            (wal, log),
-            current,
-            spares,
-            4,
-            Default::default(),
-            UndoQueue::new().0,
-            fatal.clone(),
-        )
-        .unwrap();
-        Self { disk, state, thread, fatal }
+        let (sender, reports) = channel();
+        let report = Reports::new(move |input| _ = sender.send(input));
+        let log = OpenLog { dir, wal, found: log, current, spares };
+        let (disk, state, thread) = start(log, Default::default(), report, fatal.clone()).unwrap();
+        Self { disk, state, reports, thread, fatal }
+    }
+
+    /// Waits until the checkpoint is prepared, and then orders `task`.
+    fn once_prepared(&self, task: StorageTask) {
+        while self.reports.recv().unwrap() != StorageInput::CheckpointPrepared {}
+        self.disk.execute(task);
     }
 
     fn wait_for(&mut self, seq: u64) {
@@ -109,7 +109,8 @@ fn writes_across_segments_are_recovered_in_order() {
 fn compacted_segments_are_recycled_and_their_records_do_not_reappear() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
-    let nothing = raft_kv_core::wal::LogRetention { after: Index(0), bytes_max: 0 };
+    let nothing =
+        raft_kv_core::wal::LogRetention { after: Index(0), bytes_max: 0, first_segment: 0 };
     running.disk.old_entries.set_retention(nothing);
     for index in 1..=100 {
         let before = names(directory.path(), "segment-");
@@ -117,7 +118,10 @@ fn compacted_segments_are_recycled_and_their_records_do_not_reappear() {
         let taken = if is_snapshot { snapshot(index - 1) } else { None };
         running.disk.write(DiskWrite { snapshot: taken, ..append(index) });
         running.wait_for(index);
-        // The snapshot is saved in the background and logged, and then old segments are retired.
+        if is_snapshot {
+            running.once_prepared(StorageTask::CommitCheckpoint);
+        }
+        // Old segments are retired in the background.
         let deadline = Instant::now() + Duration::from_secs(60);
         while is_snapshot && names(directory.path(), "segment-").first() == before.first() {
             assert!(Instant::now() < deadline, "the snapshot of {index} retires nothing");
@@ -134,37 +138,29 @@ fn compacted_segments_are_recycled_and_their_records_do_not_reappear() {
     assert_eq!(entries(directory.path()), (80..=100).collect::<Vec<u64>>());
 }
 
+/// Only the replica knows whether the undo files have the changes that a checkpoint lacks.
 #[test]
-fn shutdown_finishes_and_logs_a_snapshot_in_progress() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut running = Running::start(directory.path());
-    let write = DiskWrite { snapshot: snapshot(1), ..append(1) };
-    running.disk.write(write);
-    running.wait_for(1);
-    running.stop();
-    assert_eq!(snapshot_in(directory.path()), snapshot(1));
-    assert_eq!(entries(directory.path()), [0; 0]);
-}
-
-/// If it is the undo thread that has failed, the log has the only copy of the compacted changes.
-#[test]
-fn snapshot_is_not_committed_after_another_thread_has_failed() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut running = Running::start(directory.path());
-    running.fatal.set(NodeError::other("cannot write an undo file".to_owned()));
-    running.disk.write(DiskWrite { snapshot: snapshot(1), ..append(1) });
-    running.wait_for(1);
-    drop(running.disk);
-    running.thread.join().unwrap();
-    assert_eq!(snapshot_in(directory.path()), None);
-    assert_eq!(entries(directory.path()), [1]);
+fn checkpoint_is_committed_only_on_order() {
+    for is_ordered in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let running = Running::start(directory.path());
+        running.disk.write(DiskWrite { snapshot: snapshot(1), ..append(1) });
+        if is_ordered {
+            running.once_prepared(StorageTask::CommitCheckpoint);
+        }
+        running.stop();
+        assert_eq!(names(directory.path(), "snapshot-").len(), usize::from(is_ordered));
+        assert_eq!(snapshot_in(directory.path()), snapshot(1).filter(|_| is_ordered));
+        assert_eq!(entries(directory.path()).is_empty(), is_ordered);
+    }
 }
 
 #[test]
-fn older_local_snapshot_does_not_override_the_leaders() {
+fn discarded_checkpoint_does_not_override_the_leaders_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
     running.disk.write(DiskWrite { snapshot: snapshot(1), ..append(1) });
+    running.once_prepared(StorageTask::DiscardCheckpoint);
     let write = DiskWrite { seq: WriteSeq(2), ..DiskWrite::installing(&snapshot(50).unwrap()) };
     running.disk.write(write);
     running.wait_for(2);

@@ -1,0 +1,330 @@
+//! The part of a replica that owns the disk. It decides what is written and deleted, and when, how
+//! the space is divided, and who has to wait. The driver only executes its [tasks](StorageTask),
+//! and [reports](StorageInput) what has happened.
+//!
+//! | Question | Module |
+//! |---|---|
+//! | When does a checkpoint start, and what follows if it fails? | `checkpoints` |
+//! | When is an undo file written or removed? | `undo` |
+//! | What does a purge still have to do? | `purge` |
+//! | How much of the disk may each kind of file take? | `space` |
+//! | Who holds a clone of the store? | `clones` |
+//! | How far may the log run ahead of those who encode a clone? | `pacing` |
+//! | Why does a put wait, or the log, or the next entry? | `waits` |
+//! | How is a corrupt value file found and repaired? | `scrubber`, `repairs`, `donor` |
+//!
+//! The methods here join those modules where one event concerns several of them.
+//!
+//! Raft decides what the log has, and [`wal`](crate::wal) which of its segments a checkpoint makes
+//! obsolete. What a checkpoint does to the value files is decided in [`values`](crate::values).
+
+mod checkpoints;
+mod clones;
+mod donor;
+mod pacing;
+mod protocol;
+mod purge;
+mod repair_message;
+mod repairs;
+mod scrubber;
+mod space;
+mod undo;
+mod waits;
+
+pub use checkpoints::flush_values;
+pub use clones::CloneHolder;
+pub use protocol::{Shortage, StorageInput, StorageTask, UndoInput};
+pub use repair_message::RepairMessage;
+pub(super) use repair_message::{Message, Request};
+pub(super) use repairs::RepairStep;
+pub use space::{DiskCapacity, DiskSpace, Volume};
+
+use crate::replica::state::State;
+use crate::request::{Stall, ValueStatus};
+use crate::store::undo::{UndoFailure, UndoTask};
+use crate::time::UnixTime;
+use crate::values::{CorruptFile, FileSet};
+use crate::wal::{DiskWrite, LogRetention, Snapshot};
+use checkpoints::Checkpoints;
+use clones::Clones;
+use donor::Donor;
+use pacing::Pacing;
+use purge::Purge;
+use repairs::Repairs;
+use scrubber::Scrubber;
+use space::Space;
+use std::time::Duration;
+use undo::Undo;
+use waits::Stalls;
+
+/// What a node knows about its disk, apart from Raft's log and the store's own files.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Storage {
+    pub(super) checkpoints: Checkpoints,
+    pub(super) undo: Undo,
+    pub(super) clones: Clones,
+    pub(super) repairs: Repairs,
+    pub(super) donor: Donor,
+    pub(super) scrubber: Scrubber,
+    pub(super) stalls: Stalls,
+    purge: Purge,
+    space: Space,
+    pacing: Pacing,
+    /// The latest [`StorageInput::CacheRoom`].
+    cache_room: Option<u64>,
+    /// How many values were read from files for clients, since the node started.
+    misses: u64,
+    /// How often a value could not be read since the node started, and the latest such file.
+    failed_reads: u64,
+    last_corruption: Option<CorruptFile>,
+    /// The tasks that have not been handed to the driver yet.
+    tasks: Vec<StorageTask>,
+}
+
+/// What an input means for the rest of the replica.
+pub(super) enum Consequence {
+    /// A checkpoint has these files, which the store should adopt.
+    NewFiles(FileSet),
+    /// A read has failed in this file.
+    Corruption(CorruptFile),
+    /// The disk can hold another amount of data than before.
+    Capacity(DiskCapacity),
+}
+
+/// Inputs and tasks.
+impl Storage {
+    pub(super) fn on_input(&mut self, state: &State, input: StorageInput) -> Option<Consequence> {
+        match input {
+            StorageInput::Capacity(capacity) => {
+                self.space.set_capacity(capacity);
+                return Some(Consequence::Capacity(capacity));
+            }
+            StorageInput::Space(space) => {
+                return self.space.on_measured(space).map(Consequence::Capacity);
+            }
+            StorageInput::CacheRoom(bytes) => self.cache_room = Some(bytes),
+            StorageInput::Corruption(file) => return Some(Consequence::Corruption(file)),
+            StorageInput::Undo(input) => return self.on_undo_input(input),
+            StorageInput::CheckpointPrepared => {
+                self.release_clone(CloneHolder::Checkpoint);
+                self.checkpoints.on_prepared(&mut self.undo, &mut self.tasks);
+            }
+            StorageInput::CheckpointCommitted { files, first_segment } => {
+                self.release_clone(CloneHolder::Checkpoint);
+                self.checkpoints.on_ended(&mut self.tasks);
+                // A leader's snapshot may have replaced the store since the commit was ordered.
+                let is_current = files.origin() == state.store.values().files().origin();
+                if is_current && !state.raft.inspect().is_loading() {
+                    self.purge.on_checkpoint(&files, first_segment, &mut self.tasks);
+                    return Some(Consequence::NewFiles(files));
+                }
+            }
+            StorageInput::CheckpointFailed(shortage) => {
+                self.pacing.remove(CloneHolder::Checkpoint);
+                let spares = self.space.spares_to_lend(shortage.missing_bytes, shortage.spares);
+                self.checkpoints.on_failed(state, shortage, spares, &mut self.tasks);
+                if !self.checkpoints.holds_clone() {
+                    self.clones.release(CloneHolder::Checkpoint);
+                }
+            }
+            StorageInput::CheckpointSkipped => {
+                self.release_clone(CloneHolder::Checkpoint);
+                self.checkpoints.on_ended(&mut self.tasks);
+            }
+            StorageInput::CloneProgress { holder, bytes } => self.pacing.on_progress(holder, bytes),
+            StorageInput::CloneReleased(holder) => self.release_clone(holder),
+            StorageInput::SegmentStarted { purge, segment } => {
+                self.purge.on_segment_started(state, purge, segment);
+            }
+            StorageInput::PurgeComplete(index) => self.purge.on_complete(index),
+        }
+        None
+    }
+
+    fn on_undo_input(&mut self, input: UndoInput) -> Option<Consequence> {
+        match input {
+            UndoInput::Opened(history) => self.undo.on_opened(*history),
+            UndoInput::Written(file) => {
+                self.clones.release(CloneHolder::UndoWrite);
+                self.undo.on_written(*file);
+            }
+            UndoInput::Failed(last, failure) => {
+                self.clones.release(CloneHolder::UndoWrite);
+                self.undo.on_failed(last, failure);
+                if let UndoFailure::CorruptValue(file) = failure {
+                    return Some(Consequence::Corruption(file));
+                }
+            }
+            UndoInput::BarrierPassed(last) => self.checkpoints.on_barrier(last, &mut self.tasks),
+        }
+        None
+    }
+
+    /// Takes the steps that only the passing of time or an applied entry makes due. Heartbeats wake
+    /// a node often enough that this needs no deadline of its own.
+    pub(super) fn poll(&mut self, state: &State) {
+        if self.checkpoints.poll_retry(state, &mut self.tasks) {
+            self.pacing.add(state, CloneHolder::Checkpoint);
+        }
+        if self.purge.poll(state, self.checkpoints.is_idle(), &mut self.tasks) {
+            self.checkpoints.request_flush();
+        }
+    }
+
+    /// Moves the tasks for the driver to `tasks` and `undo_tasks`.
+    pub(super) fn take_tasks(
+        &mut self,
+        tasks: &mut Vec<StorageTask>,
+        undo_tasks: &mut Vec<UndoTask>,
+    ) {
+        if !self.tasks.is_empty() {
+            tasks.append(&mut self.tasks);
+        }
+        self.undo.take_tasks(undo_tasks);
+    }
+
+    /// Forgets what concerns a store that a leader's snapshot has replaced.
+    pub(super) fn on_store_replaced(&mut self) {
+        self.checkpoints.on_store_replaced(&mut self.tasks);
+        if !self.checkpoints.holds_clone() {
+            self.release_clone(CloneHolder::Checkpoint);
+        }
+        self.repairs.on_store_replaced();
+    }
+}
+
+/// The log.
+impl Storage {
+    /// Begins a checkpoint of `snapshot`, with the write that Raft has just produced. Returns
+    /// `false` if the driver is busy with another. It then follows that one.
+    pub(super) fn begin_checkpoint(&mut self, state: &State, snapshot: &Snapshot) -> bool {
+        let replaces_failed = self.checkpoints.holds_clone();
+        if !self.checkpoints.begin(snapshot.meta.last.index) {
+            return false;
+        }
+        if !replaces_failed {
+            self.clones.register(CloneHolder::Checkpoint);
+        }
+        // The checkpoint lacks the compacted changes, so their undo files must precede it.
+        while self.undo.write(state, self.space.undo_bytes_max(state)) {
+            self.clones.register(CloneHolder::UndoWrite);
+        }
+        true
+    }
+
+    /// Passes Raft's `new` write on to the driver, or an earlier one that has had to wait.
+    pub(super) fn next_write(
+        &mut self,
+        state: &State,
+        new: Option<DiskWrite>,
+    ) -> Option<DiskWrite> {
+        // A node never has two states in memory, so a leader's snapshot waits for the old one.
+        let may_install = !self.checkpoints.is_abandoned();
+        let begins_checkpoint = new.as_ref().is_some_and(|write| write.snapshot.is_some());
+        let next = self.pacing.next_write(new, may_install, &mut self.tasks);
+        // This comes last, so that a checkpoint cannot hold back the write that begins it.
+        if begins_checkpoint {
+            self.pacing.add(state, CloneHolder::Checkpoint);
+        }
+        next
+    }
+
+    /// Whether a write has had to wait, and may now go to the driver.
+    pub(super) fn has_ready_write(&self) -> bool {
+        self.pacing.has_ready_write(!self.checkpoints.is_abandoned())
+    }
+
+    /// Whether a write waits for the holder of a clone.
+    pub(super) fn holds_writes(&self) -> bool {
+        self.pacing.holds_writes()
+    }
+
+    /// Which retired segments of the log to keep: those that members and archivers need, as far as
+    /// the disk has room for them and no purge forbids them.
+    pub(super) fn log_retention(&self, state: &State) -> LogRetention {
+        let (after, bytes_max) = space::wanted_log(state);
+        LogRetention {
+            after,
+            bytes_max: bytes_max.min(self.space.retired_bytes_max(state)),
+            first_segment: self.purge.first_clean_segment(),
+        }
+    }
+}
+
+/// Clones and undo files.
+impl Storage {
+    /// Registers a clone of the present store that the driver encodes. The log must not outrun it.
+    pub(super) fn register_encoded_clone(&mut self, state: &State, holder: CloneHolder) {
+        self.clones.register(holder);
+        self.pacing.add(state, holder);
+    }
+
+    fn release_clone(&mut self, holder: CloneHolder) {
+        self.clones.release(holder);
+        self.pacing.remove(holder);
+    }
+
+    /// Gives up the undo history for which there is no time at `wall_clock`, or no space.
+    pub(super) fn trim_undo(&mut self, state: &State, wall_clock: UnixTime) {
+        self.undo.trim(state, wall_clock, self.space.undo_bytes_max(state));
+    }
+
+    /// Starts to write an undo file, if one is due.
+    pub(super) fn poll_undo_write(&mut self, state: &State) {
+        if self.clones.allows_new()
+            && self.undo.is_write_due(state)
+            && self.undo.write(state, self.space.undo_bytes_max(state))
+        {
+            self.clones.register(CloneHolder::UndoWrite);
+        }
+    }
+}
+
+/// Waits, the cache, and the status.
+impl Storage {
+    /// For how long a leader should hold back each put.
+    pub(super) fn put_delay(&self, state: &State) -> Duration {
+        waits::put_delay(state, &self.checkpoints)
+    }
+
+    /// Why the node must not apply its next entry now, if anything prevents that.
+    pub(super) fn stall_of_apply(&self, state: &State) -> Option<Stall> {
+        waits::stall_of_apply(state, &self.checkpoints, &self.undo, &self.repairs)
+    }
+
+    /// The most bytes that the cache may take now.
+    pub(super) fn cache_bytes_max(&self, state: &State) -> u64 {
+        let room = self.cache_room.unwrap_or(u64::MAX).min(state.store.footprint().cache_room());
+        state.config.limits.values.cache_bytes.min(room)
+    }
+
+    /// Counts values that a job has read from files for clients.
+    pub(super) fn count_misses(&mut self, count: u64) {
+        self.misses += count;
+    }
+
+    pub(super) fn count_failed_read(&mut self, file: CorruptFile) {
+        self.failed_reads += 1;
+        self.last_corruption = Some(file);
+    }
+
+    pub(super) fn last_corruption(&self) -> Option<CorruptFile> {
+        self.last_corruption
+    }
+
+    pub(super) fn value_status(&self, state: &State) -> ValueStatus {
+        let values = state.store.values();
+        let purge = state.store.last_purge().index;
+        ValueStatus {
+            cache_bytes: values.cached_bytes(),
+            cache_bytes_max: self.cache_bytes_max(state),
+            dirty_bytes: values.dirty_bytes(),
+            file_bytes: values.files().file_bytes(),
+            misses: self.misses,
+            failed_reads: self.failed_reads,
+            corrupt_files: values.corrupt_files().count() as u64,
+            is_purging: !self.purge.is_complete(purge),
+            unpurged_bytes: values.files().unpurged_bytes(purge),
+        }
+    }
+}

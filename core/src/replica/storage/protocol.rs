@@ -1,0 +1,122 @@
+//! What the storage asks of the driver, and what the driver reports.
+
+use crate::id::{Index, Revision};
+use crate::replica::storage::clones::CloneHolder;
+use crate::replica::storage::space::{DiskCapacity, DiskSpace};
+use crate::store::undo::{UndoFailure, UndoFile, UndoHistory};
+use crate::values::{CorruptFile, FileSet};
+
+/// Work on the disk. The driver executes the tasks in order, after all earlier writes of the log,
+/// and before the write that comes with them.
+///
+/// A checkpoint begins with the [snapshot](crate::wal::DiskWrite::snapshot) of a write. The driver
+/// then *prepares* it in the background: it [flushes](super::flush_values) the values, and writes
+/// the snapshot to a temporary file. There is at most one checkpoint at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StorageTask {
+    /// Makes the prepared checkpoint the one that a restart loads. The report is
+    /// [`StorageInput::CheckpointCommitted`] or [`StorageInput::CheckpointSkipped`].
+    CommitCheckpoint,
+    /// Prepares the snapshot of the failed checkpoint again.
+    RetryCheckpoint,
+    /// Forgets the prepared or failed checkpoint, and deletes its temporary file.
+    DiscardCheckpoint,
+    /// Deletes this many spare segments, and creates no new ones, so that a checkpoint can use
+    /// their space. The driver may end the loan by itself if the log runs out of segments.
+    LendSpares(usize),
+    /// Creates the spare segments again.
+    EndLoan,
+    /// Continues the log in a new segment, and deletes older ones from now on instead of recycling
+    /// them. The report is [`StorageInput::SegmentStarted`].
+    StartSegment {
+        /// The entry of the purge that needs this.
+        purge: Index,
+    },
+    /// Waits until all files that the latest checkpoint has made obsolete are deleted, including
+    /// the segments before `first_segment`. Then durably records that the purge is complete, and
+    /// reports [`StorageInput::PurgeComplete`].
+    FinishPurge {
+        /// The entry of the purge.
+        purge: Index,
+        /// The first segment that has nothing from before it.
+        first_segment: u64,
+    },
+    /// Tells the holder of a clone that it has become costly. From now on it must wait for nothing
+    /// but the disk, because the log will soon wait for it.
+    Hurry(CloneHolder),
+}
+
+/// What the driver reports about the disk, for [`Input::Storage`](crate::replica::Input::Storage).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StorageInput {
+    /// How much data the disk can hold, reported at startup. A leader sets no limits before it
+    /// knows that.
+    Capacity(DiskCapacity),
+    /// A measurement of the disk. Before the first, the files may take any space.
+    Space(DiskSpace),
+    /// From now on, the cache may take at most this many bytes, however large its limit is.
+    CacheRoom(u64),
+    /// The driver could not read a value from a clone of the store, as for a backup.
+    Corruption(CorruptFile),
+    /// A report about the undo files.
+    Undo(UndoInput),
+    /// The files of the checkpoint are durable, and the driver has dropped its snapshot.
+    CheckpointPrepared,
+    /// A restart would load the checkpoint. A simple driver may store a checkpoint as part of its
+    /// write, after finishing all undo tasks so far, and then reports only this.
+    CheckpointCommitted {
+        /// The value files that it lists.
+        files: FileSet,
+        /// The first segment of the log that a restart still reads.
+        first_segment: u64,
+    },
+    /// The disk had no room to prepare the checkpoint. The driver keeps its snapshot until it is
+    /// retried, discarded or replaced by that of a later write.
+    CheckpointFailed(Shortage),
+    /// The driver has given up the checkpoint, and nothing has changed.
+    CheckpointSkipped,
+    /// The holder of a clone has encoded this many more bytes of it.
+    CloneProgress {
+        /// The holder.
+        holder: CloneHolder,
+        /// The bytes since its last report.
+        bytes: u64,
+    },
+    /// A transfer or a backup has dropped its clone. This report must never be left out.
+    CloneReleased(CloneHolder),
+    /// The result of [`StorageTask::StartSegment`].
+    SegmentStarted {
+        /// The entry of the purge.
+        purge: Index,
+        /// The number of the new segment.
+        segment: u64,
+    },
+    /// No file has anything left that the purge of this entry has removed. The driver also reports
+    /// its record of that at startup.
+    PurgeComplete(Index),
+}
+
+/// What the driver reports about the undo files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UndoInput {
+    /// The files that the node has found at startup. Without this, it keeps no undo history.
+    Opened(Box<UndoHistory>),
+    /// A file is durable.
+    Written(Box<UndoFile>),
+    /// The file that ends with this revision was not written.
+    Failed(Revision, UndoFailure),
+    /// All tasks before this [barrier](crate::store::undo::UndoTask::Barrier) are done.
+    BarrierPassed(Index),
+}
+
+/// The state of a disk on which a checkpoint has failed. Like after any write that finds the disk
+/// full, the driver has begun to delete what it keeps only for lagging nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortage {
+    /// By how many bytes the checkpoint may exceed the free space.
+    pub missing_bytes: u64,
+    /// Whether files are being deleted.
+    pub is_deleting: bool,
+    /// How many spare segments of the log are on this disk.
+    pub spares: usize,
+}
