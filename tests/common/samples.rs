@@ -24,8 +24,8 @@ use raft_kv_core::replica::storage::DiskCapacity;
 use raft_kv_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
 use raft_kv_core::request::{
     Applied, Changed, Consistency, EntryContent, EntrySummary, FollowerProgress, FollowerStatus,
-    LogExcerpt, Reply, Request, Resources, Response, StateCheckResult, StateCheckStatus, Status,
-    StoreStatus, TxnLimits,
+    LogExcerpt, Reply, Request, Resources, Response, Stall, StateCheckResult, StateCheckStatus,
+    Status, StoreStatus, TxnLimits,
 };
 use raft_kv_core::request::{ValueStatus, Wait, Waits};
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
@@ -963,7 +963,12 @@ fn status() -> Status {
         txn_limits: TxnLimits { operations_max: 128, bytes_max: 4_096 },
         first_cluster: LINEAGE.first_cluster,
         wall_time_lead_seconds: 3,
-        waits: Waits { waited_us: [1, 2, 3, 4], refused_for: Some(Wait::Checkpoint) },
+        waits: Waits {
+            waited_us: [1, 2, 3, 4],
+            refused_for: Some(Wait::Checkpoint),
+            stalled_us: [5, 6, 7, 8, 9, 10],
+            stalled_for: Some(Stall::Undo),
+        },
         state_check: StateCheckStatus {
             result: StateCheckResult::Verified,
             verified_index: Index(880),

@@ -8,7 +8,7 @@ use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
 use raft_kv_core::raft::{Entry, HardState, Payload, Profile};
-use raft_kv_core::replica::storage::DiskCapacity;
+use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
 use raft_kv_core::replica::{Envelope, Input, Replica};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::DiskWrite;

@@ -11,9 +11,9 @@ pub use responder::Responder;
 pub(crate) use watch::{WatchSink, WatchStream, Watched};
 
 use crate::budget::Charge;
-use crate::storage::recovery::RecoveryError;
 use crate::storage::reports::Reports;
-use crate::storage::spool::StateClone;
+use crate::storage::startup::recovery::RecoveryError;
+use crate::storage::transfer::backup::StateClone;
 use raft_kv_core::api::{Caller, WatchRequest};
 use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::error::Error;

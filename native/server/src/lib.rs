@@ -67,15 +67,15 @@ pub use options::{
 pub use raft_kv_core::config::{Retention, Timing};
 pub use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
 pub use raft_kv_net::page::Page;
-pub use storage::process::ProcessMemory;
+pub use storage::system::process::ProcessMemory;
 
 /// Reads and prepares data directories from outside a node. These functions block.
 pub mod data_dir {
-    pub use crate::storage::bootstrap_marker::create as permit_bootstrap;
-    pub use crate::storage::datadir::create_empty;
-    pub use crate::storage::export::read;
-    pub use crate::storage::import::{check_target, create};
-    pub use crate::storage::replace::{move_aside, replace};
+    pub use crate::storage::files::datadir::create_empty;
+    pub use crate::storage::startup::bootstrap_marker::create as permit_bootstrap;
+    pub use crate::storage::transfer::export::read;
+    pub use crate::storage::transfer::import::{check_target, create};
+    pub use crate::storage::transfer::replace::{move_aside, replace};
 }
 
 /// What this repository's tests and fuzz targets need. It may change in any release.
@@ -89,8 +89,8 @@ pub mod testing {
     pub use crate::metrics::Metrics;
     pub use crate::net::listener::Listener;
     pub use crate::settings::Settings;
-    pub use crate::storage::recovery::{Content, RecoveryError, StoredSnapshot, inspect};
     pub use crate::storage::standalone::StandaloneStorage;
+    pub use crate::storage::startup::recovery::{Content, RecoveryError, StoredSnapshot, inspect};
     pub use crate::transport::PEER_PATH;
     pub use raft_kv_net::clock::Clock;
 }

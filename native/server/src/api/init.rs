@@ -2,7 +2,7 @@
 
 use crate::api::auth::Remote;
 use crate::settings::Settings;
-use crate::storage::bootstrap_marker::{self, restore_first};
+use crate::storage::startup::bootstrap_marker::{self, restore_first};
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::try_join_all;
 use raft_kv_core::api::ROOT;

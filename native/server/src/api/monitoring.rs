@@ -14,7 +14,7 @@ use crate::metrics::Metrics;
 use crate::metrics::histogram::Histogram;
 use crate::metrics::requests::{Outcome, Requests};
 use crate::settings::Tls;
-use crate::storage::process;
+use crate::storage::system::process;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeGaugeValue, MetricEncoder, NoLabelSet, text,

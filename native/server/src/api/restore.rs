@@ -5,7 +5,7 @@
 
 use crate::api::Api;
 use crate::options::BootstrapMode;
-use crate::storage::upload;
+use crate::storage::transfer::upload;
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::try_join_all;
 use raft_kv_core::api::{Caller, ROOT};

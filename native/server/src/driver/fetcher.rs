@@ -2,8 +2,8 @@
 
 use crate::fatal::Fatal;
 use crate::inbox::{Inbound, Inbox};
-use crate::storage::outgoing::Outgoing;
-use crate::storage::writer::WriterHandle;
+use crate::storage::log::writer::WriterHandle;
+use crate::storage::transfer::outgoing::Outgoing;
 use raft_kv_core::id::{EntryId, Index};
 use raft_kv_core::replica::{Fetch, Fetched};
 use std::collections::BTreeMap;

@@ -6,8 +6,8 @@
 use crate::background;
 use crate::fatal::Fatal;
 use crate::inbox::{Inbound, Inbox};
-use crate::storage::recovery::StoredState;
-use crate::storage::values::ValueFiles;
+use crate::storage::files::values::ValueFiles;
+use crate::storage::startup::recovery::StoredState;
 use raft_kv_core::replica::Dropped;
 use std::io;
 use std::sync::Arc;

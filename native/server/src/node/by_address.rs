@@ -12,7 +12,7 @@ use crate::error::NodeError;
 use crate::inbox::Inbox;
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::settings::Settings;
-use crate::storage::recovery::{Content, Inspected};
+use crate::storage::startup::recovery::{Content, Inspected};
 use crate::transport::Transport;
 use crate::transport::probe::same_endpoint;
 use crate::view::ReplicaView;

@@ -3,11 +3,11 @@
 use crate::metrics::Metrics;
 use crate::node::resources::MemoryPlan;
 use crate::options::NodeOptions;
-use crate::storage::capacity::measure_disks;
-use crate::storage::layout;
-use crate::storage::old_entries::OldEntries;
+use crate::storage::files::layout;
+use crate::storage::files::undo::{self, UndoFiles};
+use crate::storage::log::old_entries::OldEntries;
 use crate::storage::reports::Reports;
-use crate::storage::undo::{self, UndoFiles};
+use crate::storage::system::limits::measure_disks;
 use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,7 +6,8 @@
 //! an entry.
 
 use crate::settings::Settings;
-use crate::storage::{bootstrap_marker, upload};
+use crate::storage::startup::bootstrap_marker;
+use crate::storage::transfer::upload;
 use crate::view::ReplicaView;
 use std::future::pending;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 use crate::error::NodeError;
 use crate::fatal::Fatal;
 use crate::identity::Identity;
-use crate::storage::recovery::{self, StoredState};
+use crate::storage::log::writer::{self, DiskState, OpenLog, WriterHandle};
 use crate::storage::reports::Reports;
-use crate::storage::writer::{self, DiskState, OpenLog, WriterHandle};
+use crate::storage::startup::recovery::{self, StoredState};
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::WriteSeq;
 use raft_kv_core::raft::SnapshotMeta;

@@ -1,0 +1,121 @@
+//! Where a node's files are within its data directory.
+//!
+//! They are in the folder `member`, as in etcd, whose runbooks move and copy that folder in order
+//! to move and copy the data.
+//!
+//! A program that finds none of its own files would start as a healthy, empty store, which tells
+//! every client that all its keys have been deleted. A node therefore [refuses](check) a directory
+//! that has data in any other place. To stop etcd from making the same mistake, `member` has a file
+//! named `snap`: etcd needs a directory of that name, and fails.
+
+use crate::error::NodeError;
+use crate::storage::files::datadir::{create_marker, io_error};
+use crate::storage::files::name::{IDENTITY, Name, entries};
+use raft_kv_backup::advice_for_older_version;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The folder with all of a node's files.
+pub(in crate::storage) const MEMBER: &str = "member";
+
+/// The names of etcd's two directories in [`MEMBER`].
+pub(in crate::storage) const SNAP: &str = "snap";
+pub(in crate::storage) const WAL: &str = "wal";
+
+/// The folder `member` of the data directory `root`.
+pub(crate) fn member(root: &Path) -> PathBuf {
+    root.join(MEMBER)
+}
+
+/// Whether `path` is itself the folder `member` of a data directory, under any name. etcd's
+/// runbooks move that folder aside, and an operator may want to inspect or export it there.
+pub(in crate::storage) fn is_member_folder(path: &Path) -> bool {
+    path.join(SNAP).is_file()
+}
+
+/// The folder with the files of `path`, which is a data directory or its folder `member`.
+pub(in crate::storage) fn files(path: &Path) -> PathBuf {
+    if is_member_folder(path) { path.to_owned() } else { member(path) }
+}
+
+/// Whether `root` has a node's state outside of `member`, or a file in place of that folder.
+fn has_misplaced_state(root: &Path) -> io::Result<bool> {
+    let is_state = |name| !matches!(name, Name::Spare | Name::Temporary);
+    Ok(member(root).is_file() || entries(root)?.into_iter().any(|(name, ..)| is_state(name)))
+}
+
+/// Checks that `root` has no data that a node would overlook.
+///
+/// # Errors
+/// It is unreadable, an older version has written it, or an operator has put a `member` folder in
+/// the wrong place.
+pub(in crate::storage) fn check(root: &Path) -> Result<(), NodeError> {
+    let is_misplaced = has_misplaced_state(root).map_err(|error| io_error("read", root, &error))?;
+    let dir = root.components().as_path().display();
+    let problem = if is_misplaced && is_member_folder(root) {
+        format!(
+            "{dir} is the folder `{MEMBER}` of a data directory; put it into a directory under \
+             that name, and give that directory instead"
+        )
+    } else if is_misplaced && member(root).join(IDENTITY).exists() {
+        format!(
+            "{dir} has a node's files both in its folder `{MEMBER}` and beside it; move away those \
+             that you do not want"
+        )
+    } else if is_misplaced {
+        let advice = advice_for_older_version(&format!("--data-dir {dir}"));
+        format!(
+            "{dir} was written by an older version of raft-kv, which kept its files outside of the \
+             folder `{MEMBER}`; the data is intact and was left as it is; {advice}"
+        )
+    } else if member(&member(root)).exists() {
+        format!(
+            "{dir}/{MEMBER} contains another `{MEMBER}`, probably from a move or a copy to the \
+             wrong place; keep the one that you want, as {dir}/{MEMBER}"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(NodeError::identity(problem))
+}
+
+/// Durably creates the file that keeps etcd out of `member`.
+pub(in crate::storage) fn keep_etcd_out(member: &Path) -> io::Result<()> {
+    if member.join(SNAP).exists() { Ok(()) } else { create_marker(member, SNAP) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    /// Checks a data directory that has these empty files.
+    fn check_with(files: &[&str]) -> Result<(), NodeError> {
+        let dir = tempfile::tempdir().unwrap();
+        for file in files {
+            let path = dir.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+        check(dir.path())
+    }
+
+    #[test]
+    fn files_that_a_node_would_overlook_are_refused() {
+        for (files, advice) in [
+            (&["identity"][..], "export --format etcd --data-dir"),
+            (&["segment-0000000000000001.wal", "member/identity"], "and beside it"),
+            (&["member"], "export --format etcd"),
+            (&["identity", "snap"], "put it into a directory"),
+            (&["member/identity", "member/member/identity"], "wrong place"),
+        ] {
+            let error = check_with(files).unwrap_err();
+            assert!(error.message.contains(advice), "{files:?}: {error}");
+        }
+    }
+
+    #[test]
+    fn files_of_an_operator_are_ignored() {
+        check_with(&["notes", "member/identity", "member/snap"]).unwrap();
+    }
+}

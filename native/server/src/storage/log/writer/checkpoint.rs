@@ -1,0 +1,234 @@
+//! Prepares and commits checkpoints, as the replica's
+//! [storage](raft_kv_core::replica::storage::StorageTask) orders.
+//!
+//! A *checkpoint* is a local snapshot together with the value files that it lists. It is written in
+//! two phases:
+//!
+//! 1. A background thread *prepares* it: new value files, and the snapshot under a temporary name.
+//!    Recovery uses none of these files, so after a failure they can all be deleted.
+//! 2. The writer thread *commits* it, in [`Writer::commit_checkpoint`]. Nothing else changes which
+//!    checkpoint a restart loads, or releases the files of the previous one.
+//!
+//! If a commit fails, a restart may load either checkpoint. The writer then stops, and since it is
+//! the only thread that has value files deleted, the files of both stay.
+
+use super::{Failure, Writer};
+use crate::background;
+use crate::metrics::Fsyncs;
+use crate::storage::clones::Progress;
+use crate::storage::files::datadir::DataDir;
+use crate::storage::files::name::Name;
+use crate::storage::files::values::ValueFiles;
+use crate::storage::system::limits::measure_volume;
+use raft_kv_core::id::EntryId;
+use raft_kv_core::raft::SnapshotMeta;
+use raft_kv_core::replica::storage::{CloneHolder, Shortage, StorageInput, flush_values};
+use raft_kv_core::values::FileSet;
+use raft_kv_core::wal::Snapshot;
+use raft_kv_core::wal::snapshot::Encoder;
+use std::fs;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+/// How much of a snapshot is written per fsync. It takes a disk a few milliseconds, which is how
+/// long a log fsync may be delayed.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// What the writer has of the current checkpoint.
+#[derive(Default)]
+pub(super) enum Checkpoint {
+    #[default]
+    None,
+    /// A failure returns the snapshot.
+    Preparing(JoinHandle<Result<Prepared, (Box<Snapshot>, Failure)>>),
+    Prepared(Prepared),
+    /// The disk was full. The replica decides whether the snapshot is tried again.
+    Failed(Box<Snapshot>),
+}
+
+/// A checkpoint whose files are durable, but which recovery does not use yet.
+pub(super) struct Prepared {
+    meta: SnapshotMeta,
+    /// The snapshot file.
+    temporary: PathBuf,
+    /// The value files that it lists.
+    files: FileSet,
+}
+
+impl Checkpoint {
+    pub(super) fn is_preparing(&self) -> bool {
+        matches!(self, Self::Preparing(_))
+    }
+
+    /// Waits for the background thread, if there is one. Returns the temporary file that is left.
+    pub(super) fn abandon(self) -> Option<PathBuf> {
+        match self {
+            Self::Preparing(thread) => Some(thread.join().ok()?.ok()?.temporary),
+            Self::Prepared(prepared) => Some(prepared.temporary),
+            Self::None | Self::Failed(_) => None,
+        }
+    }
+}
+
+impl Writer {
+    /// Starts to prepare a checkpoint of `snapshot`, in place of any that has failed.
+    pub(super) fn prepare_checkpoint(&mut self, snapshot: Box<Snapshot>) {
+        let failed = std::mem::take(&mut self.checkpoint);
+        let dir = self.dir.clone();
+        let values = self.values.clone();
+        let fsyncs = self.fsyncs.clone();
+        let reports = self.reports.clone();
+        let progress = self.clones.progress(CloneHolder::Checkpoint);
+        // Stores are large, so they are dropped on that thread, where the log does not wait for it.
+        let run = move || {
+            drop(failed);
+            match prepare(&dir, &values, &snapshot, &progress, &fsyncs) {
+                Ok(prepared) => {
+                    drop(snapshot);
+                    reports.send(StorageInput::CheckpointPrepared);
+                    Ok(prepared)
+                }
+                Err(failure) => Err((snapshot, failure)),
+            }
+        };
+        match background::spawn("checkpoint", run) {
+            Ok(thread) => self.checkpoint = Checkpoint::Preparing(thread),
+            Err(_) => self.reports.send(StorageInput::CheckpointSkipped),
+        }
+    }
+
+    pub(super) fn retry_checkpoint(&mut self) {
+        let Checkpoint::Failed(snapshot) = std::mem::take(&mut self.checkpoint) else {
+            unreachable!("only a checkpoint that has failed is retried")
+        };
+        self.prepare_checkpoint(snapshot);
+    }
+
+    pub(super) fn discard_checkpoint(&mut self) {
+        let temporary = std::mem::take(&mut self.checkpoint).abandon();
+        self.preallocator.remove(Vec::from_iter(temporary));
+    }
+
+    /// Collects the result of the background thread, if that has ended.
+    pub(super) fn poll_checkpoint(&mut self) -> Result<(), Failure> {
+        match &self.checkpoint {
+            Checkpoint::Preparing(thread) if thread.is_finished() => self.join_checkpoint(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits for the background thread, if there is one. It reports only its success itself.
+    fn join_checkpoint(&mut self) -> Result<(), Failure> {
+        self.checkpoint = match std::mem::take(&mut self.checkpoint) {
+            Checkpoint::Preparing(thread) => match thread.join().expect("preparing does not panic")
+            {
+                Ok(prepared) => Checkpoint::Prepared(prepared),
+                Err((snapshot, failure)) => {
+                    failure.ignore_if_full()?;
+                    self.report_shortage(&snapshot);
+                    Checkpoint::Failed(snapshot)
+                }
+            },
+            other => other,
+        };
+        Ok(())
+    }
+
+    fn report_shortage(&mut self, snapshot: &Snapshot) {
+        self.make_space();
+        let free_bytes = measure_volume(self.dir.path()).map_or(0, |volume| volume.free_bytes);
+        let shares_disk = self.dir.log_path() == self.dir.path();
+        self.reports.send(StorageInput::CheckpointFailed(Shortage {
+            missing_bytes: snapshot.store.footprint().checkpoint_bytes().saturating_sub(free_bytes),
+            is_deleting: self.preallocator.is_deleting(),
+            spares: if shares_disk { self.preallocator.spares() } else { 0 },
+        }));
+    }
+
+    /// Makes the prepared checkpoint the one that a restart loads.
+    pub(super) fn commit_checkpoint(&mut self) -> Result<(), Failure> {
+        self.join_checkpoint()?;
+        let Checkpoint::Prepared(prepared) = std::mem::take(&mut self.checkpoint) else {
+            unreachable!("only a checkpoint that is prepared is committed")
+        };
+        let Prepared { meta, temporary, files } = prepared;
+        let last = meta.last;
+        // If no entry was applied since the previous checkpoint, both snapshots have the same name,
+        // and the log has that name already. The rename is therefore part of the commit.
+        if let Err(failure) = self.rename_snapshot(&temporary, last) {
+            // The directory has no room for the name, so nothing has changed. The checkpoint is
+            // skipped, because a wait would hold up the log, and the deletes that free some room.
+            failure.ignore_if_full()?;
+            self.preallocator.remove(vec![temporary]);
+            self.reports.send(StorageInput::CheckpointSkipped);
+            return Ok(());
+        }
+        self.sync_snapshot_name(last)?;
+        let ops = self.wal.append_stored_snapshot(meta);
+        self.execute(ops)?;
+        self.sync()?;
+        self.values.on_committed(files.clone());
+        let first_segment = self.retired.segments.end;
+        self.reports.send(StorageInput::CheckpointCommitted { files, first_segment });
+        Ok(())
+    }
+
+    /// Gives a complete `temporary` file the name of the snapshot that ends with `last`.
+    pub(super) fn rename_snapshot(&self, temporary: &Path, last: EntryId) -> Result<(), Failure> {
+        let path = self.dir.snapshot(last);
+        let renamed = self.dir.check_in_place().and_then(|()| fs::rename(temporary, &path));
+        renamed.map_err(|error| Failure::new(&path, error))
+    }
+
+    /// Makes the new name of the snapshot that ends with `last` durable.
+    pub(super) fn sync_snapshot_name(&mut self, last: EntryId) -> Result<(), Failure> {
+        let path = self.dir.snapshot(last);
+        let failed = |error| Failure::new(&path, error);
+        self.live_files.track(Name::Snapshot(last), path.clone()).map_err(failed)?;
+        self.dir.sync().map_err(failed)
+    }
+}
+
+/// Flushes the values, and then writes the snapshot in chunks, so that it is never in memory as a
+/// whole.
+fn prepare(
+    dir: &DataDir,
+    values: &ValueFiles,
+    snapshot: &Snapshot,
+    progress: &Progress,
+    fsyncs: &Fsyncs,
+) -> Result<Prepared, Failure> {
+    // A retry needs the original, which does not have the files of this attempt.
+    let mut snapshot = snapshot.clone();
+    let free_bytes = measure_volume(dir.path()).map_or(u64::MAX, |volume| volume.free_bytes);
+    let mut directory = values.directory(|bytes| progress.advance(bytes));
+    let flushed = flush_values(&mut snapshot.store, &mut directory, free_bytes);
+    flushed.map_err(|_| Failure::new(dir.path(), directory.take_failure()))?;
+
+    let files = snapshot.store.values().files().clone();
+    let meta = snapshot.meta.clone();
+    let path = dir.snapshot(meta.last);
+    let written = dir.write_temporary(&path, |file| {
+        let mut encoder = Encoder::local(snapshot, CHUNK_BYTES);
+        let mut offset = 0;
+        loop {
+            let chunk = encoder.chunk(offset).expect("a local snapshot reads no value");
+            let Some((chunk, is_last)) = chunk else { continue };
+            file.write_all(&chunk)?;
+            // An early fsync delays no later one of the log, but is of no use while the log waits.
+            if !progress.advance(chunk.len()) || is_last {
+                let started_at = Instant::now();
+                file.sync_data()?;
+                fsyncs.snapshot.record(started_at.elapsed(), 1);
+            }
+            offset += chunk.len() as u64;
+            if is_last {
+                return Ok(());
+            }
+        }
+    });
+    let temporary = written.map_err(|error| Failure::new(&path, error))?;
+    Ok(Prepared { meta, temporary, files })
+}

@@ -1,0 +1,150 @@
+//! Converts etcd's data directory at a node's first start, or else refuses it. A node would
+//! otherwise start on it as an empty store.
+//!
+//! The node's files are written beside etcd's, which then move to `member/etcd`. Until `snap` has
+//! moved, the directory counts as etcd's, so a crash only makes the next start convert it again.
+
+use crate::error::NodeError;
+use crate::identity::Identity;
+use crate::options::{InitialCluster, NodeOptions};
+use crate::storage::files::datadir::{DataDir, create_directory, io_error, sync_directory};
+use crate::storage::files::layout::{self, SNAP, WAL, member};
+use crate::storage::files::name::{IDENTITY, own_files};
+use crate::storage::startup::wal_dir;
+use crate::storage::transfer::import;
+use raft_kv_backup::{EtcdDirectory, EtcdMember, Progress};
+use raft_kv_core::id::NodeId;
+use raft_kv_net::address::{Addresses, Url};
+use std::path::Path;
+use std::{fs, io};
+use tracing::{info, warn};
+
+/// The folder of `member` that keeps etcd's files.
+const KEPT: &str = "etcd";
+
+/// Checks that `dir` is neither etcd's data directory nor its `member` directory.
+///
+/// # Errors
+/// It is one of these.
+pub(in crate::storage) fn check(dir: &Path) -> Result<(), NodeError> {
+    if dir.join("snap/db").is_file() {
+        Err(refusal(dir, "it is only the folder `member`; give the directory that contains it"))
+    } else if is_etcds(&member(dir)) {
+        Err(refusal(dir, "only a start with etcd's flags, as raft-kv etcd, converts it"))
+    } else {
+        Ok(())
+    }
+}
+
+fn is_etcds(member: &Path) -> bool {
+    member.join(SNAP).is_dir() || has_entries(&member.join(WAL))
+}
+
+/// `member/wal` may lead to a `--wal-dir`, in which the node's own folders do not count.
+fn has_entries(dir: &Path) -> bool {
+    fs::read_dir(dir).is_ok_and(|mut all| all.any(|it| !it.is_ok_and(|it| wal_dir::is_folder(&it))))
+}
+
+/// Converts the data directory of `options`, if it is etcd's. The revision and the history stay.
+///
+/// # Errors
+/// It cannot be converted, and is left unchanged, or it cannot be written.
+pub(crate) fn convert(options: &NodeOptions, initial: &InitialCluster) -> Result<(), NodeError> {
+    let (root, files) = (&options.data_dir, member(&options.data_dir));
+    if !is_etcds(&files) {
+        return Ok(());
+    }
+    let failed = |error| io_error("write to", root, &error);
+    let dir = DataDir::lock(root)?;
+    layout::check(root)?;
+    let dir = dir.lock_member()?;
+    if !files.join(SNAP).is_dir() && files.join(KEPT).join(SNAP).is_dir() {
+        return move_etcds_files(&files).map_err(failed);
+    } else if has_run(&dir).map_err(failed)? || files.join(KEPT).join(SNAP).exists() {
+        return Err(NodeError::identity(format!(
+            "{} has the files of both etcd and raft-kv; move it away, and put only the data that \
+             you want in its place",
+            files.display()
+        )));
+    }
+    let own_wal = files.join(WAL);
+    let wal = initial.wal_dir.as_ref().filter(|_| !has_entries(&own_wal)).unwrap_or(&own_wal);
+    let etcd = EtcdDirectory::read(&files.join(SNAP), wal, initial.is_forced)
+        .map_err(|reason| refusal(root, &reason))?;
+    let (node, addresses) = members(&etcd.members, &options.address)
+        .map_err(|reason| refusal(root, &format!("its members are unusable ({reason})")))?;
+    let summary = etcd.backup.summary();
+    let restored =
+        etcd.backup.restore(etcd.checksum, &addresses, options.cluster_id(&addresses), 0);
+    let (cluster, snapshot) = restored.ok_or_else(|| refusal(root, "its revision is too high"))?;
+    import::write_files(&dir, cluster, node, snapshot, &Progress::new(false))
+        .and_then(|()| move_etcds_files(&files))
+        .map_err(failed)?;
+    info!(
+        "converted etcd's data, with {} keys at revision {}; etcd's files are kept in {}, and can \
+         be deleted",
+        summary.keys,
+        summary.revision,
+        files.join(KEPT).display()
+    );
+    if addresses.len() == 1 && initial.addresses.len() > 1 {
+        warn!(
+            "as in etcd's data, this member is the only one of its cluster, although \
+             --initial-cluster lists others; add them with etcdctl member add"
+        );
+    }
+    summary.warnings.iter().for_each(|warning| warn!("{warning}"));
+    Ok(())
+}
+
+/// Whether `dir` has a node's files, other than those of an interrupted conversion.
+fn has_run(dir: &DataDir) -> io::Result<bool> {
+    let text = match fs::read_to_string(dir.path().join(IDENTITY)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let is_marked = dir.path().join(import::RESTORED).exists();
+            return Ok(!is_marked && own_files(dir.path())?.next().is_some());
+        }
+        // Any other error must stop the conversion, which deletes the node's files.
+        read => read?,
+    };
+    Ok(!Identity::decode(&text).is_ok_and(|identity| identity.starts == 0))
+}
+
+/// The node's id and the addresses of all members. A single member takes the address of its flags,
+/// because etcd's restore is usually run without them.
+fn members(members: &[EtcdMember], own: &str) -> Result<(NodeId, Vec<String>), String> {
+    if members.is_empty() {
+        return Ok((NodeId(1), vec![own.to_owned()]));
+    }
+    let address = |member: &EtcdMember| match &member.peer_urls[..] {
+        [url] => url.parse().map(|url: Url| url.address),
+        _ => Err(format!("{:?} does not have exactly one peer URL", member.name)),
+    };
+    let addresses = members.iter().map(address).collect::<Result<Vec<_>, _>>()?;
+    let (id, _) = (1..).zip(members).find(|(_, it)| it.is_own).ok_or("it is not among them")?;
+    Ok((NodeId(id), addresses.join(",").parse::<Addresses>()?.0))
+}
+
+/// Moves whichever of etcd's two directories is still in `member`.
+fn move_etcds_files(member: &Path) -> io::Result<()> {
+    let kept = member.join(KEPT);
+    create_directory(&kept)?;
+    for name in [SNAP, WAL] {
+        if has_entries(&member.join(name)) {
+            fs::rename(member.join(name), kept.join(name))?;
+        }
+        layout::keep_etcd_out(member)?;
+        sync_directory(&kept)?;
+    }
+    Ok(())
+}
+
+fn refusal(dir: &Path, reason: &str) -> NodeError {
+    NodeError::identity(format!(
+        "{0} is a data directory of etcd, and was left unchanged, because {reason}; to migrate in \
+         any case, run `etcdctl snapshot save etcd.db` while etcd runs, stop all its members, and \
+         on each run `raft-kv restore etcd.db --replace --data-dir {0} --name NAME \
+         --initial-cluster LIST` with the values of its flags",
+        dir.components().as_path().display()
+    ))
+}

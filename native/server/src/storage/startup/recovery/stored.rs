@@ -1,0 +1,178 @@
+//! Reads a state from the disk: a snapshot, and the part of the log that is not kept in memory.
+
+use super::Opened;
+use super::state::{RecoveryError, StoredSnapshot, read_error, replay_error};
+use crate::descriptors;
+use crate::storage::files::datadir::{DataDir, is_full};
+use crate::storage::files::undo::UndoQueue;
+use crate::storage::files::values::{Directory, ValueFiles};
+use crate::throttle::Throttle;
+use raft_kv_core::config::ValueLimits;
+use raft_kv_core::id::EntryId;
+use raft_kv_core::raft::{LogSize, SnapshotMeta};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::undo::{UndoHistory, UndoTask};
+use raft_kv_core::values::FileSet;
+use raft_kv_core::wal::{Rebuild, Snapshot};
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::Duration;
+use tracing::warn;
+
+/// The retry interval for a value file that a load cannot write.
+const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
+
+/// The files from which the state at a committed entry follows.
+#[derive(Debug, Default)]
+pub(crate) struct StoredState {
+    last: EntryId,
+    snapshot: Option<(PathBuf, SnapshotMeta)>,
+    /// The entries between the snapshot and `last`.
+    pub(crate) skipped: LogSize,
+    /// The segments to read for them, each with its number and the length that no longer changes.
+    segments: Vec<(u64, PathBuf, u64)>,
+    salt: u32,
+    /// The undo history at startup, and where to write the changes that it lacks.
+    pub(crate) undo: Option<(UndoHistory, UndoQueue)>,
+    /// Whether the latest configuration has no member from which to get a lost value.
+    pub(crate) is_sole_member: bool,
+}
+
+impl Opened {
+    /// Drops the committed entries, except for the last `keep_bytes`. Returns what the node has to
+    /// load, if anything.
+    pub(crate) fn take_state(&mut self, keep_bytes: usize) -> Option<StoredState> {
+        self.snapshot = None;
+        let saved = self.durable.snapshot.clone().map(|meta| StoredState::of(&self.dir, meta));
+        let skipped = self.durable.skip_committed(keep_bytes);
+        if skipped.entries == 0 {
+            return saved;
+        }
+        let tail = &self.replayed.tail;
+        let current = tail.segments.last()?.0;
+        let segments = tail.segments.iter().map(|&(number, _)| {
+            (
+                number,
+                self.dir.segment(number),
+                if number == current { tail.offset } else { u64::MAX },
+            )
+        });
+        let (last, salt) = (self.durable.snapshot.as_ref()?.last, self.identity.salt);
+        Some(StoredState {
+            last,
+            skipped,
+            segments: segments.collect(),
+            salt,
+            ..saved.unwrap_or_default()
+        })
+    }
+}
+
+impl StoredState {
+    /// The state in a snapshot file.
+    pub(crate) fn of(dir: &DataDir, meta: SnapshotMeta) -> Self {
+        Self { last: meta.last, snapshot: Some((dir.snapshot(meta.last), meta)), ..Self::default() }
+    }
+
+    /// The last entry that the state includes.
+    pub(crate) fn last(&self) -> EntryId {
+        self.last
+    }
+
+    /// About how many MiB there are to read, rounded down.
+    pub(crate) fn size_mib(&self) -> u64 {
+        let file = self.snapshot.as_ref().and_then(|(path, _)| fs::metadata(path).ok());
+        (file.map_or(0, |file| file.len()) + self.skipped.bytes as u64) >> 20
+    }
+
+    /// Reads the state, and as little as possible of its values.
+    ///
+    /// # Errors
+    /// A file is unreadable, corrupt or of another version, or `proceed` has returned `false`.
+    pub(crate) fn read(
+        self,
+        values: &ValueFiles,
+        limits: ValueLimits,
+        proceed: impl Fn() -> bool,
+    ) -> Result<Snapshot, RecoveryError> {
+        let files = &mut values.directory(|_| false);
+        let is_disk_full = Cell::new(false);
+        let spill = |store: &mut Store, files: &mut _| spill(store, files, &is_disk_full, &proceed);
+        let spill_whole = |store: &mut Store, files: &mut _| {
+            // A whole snapshot lists no file, so any there are from an interrupted load of it, and
+            // this one may need their space.
+            if store.values().dirty_bytes() > 0 {
+                values.on_loaded(&FileSet::default());
+            }
+            spill(store, files)
+        };
+        let saved = self.snapshot.map(|(path, meta)| {
+            StoredSnapshot::open(path, &meta)?.load(limits, files, spill_whole, &proceed)
+        });
+        let (mut saved, (history, queue)) =
+            (saved.transpose()?.unwrap_or_default(), self.undo.unzip());
+        saved.store.values_mut().set_limits(limits);
+        // Other members can send the values of a lost file. A sole one must not seem to be intact.
+        if let Some(corruption) = saved.store.values().files().unreadable().next()
+            && self.is_sole_member
+        {
+            return Err(RecoveryError::Corrupt(corruption.to_string()));
+        }
+        values.on_loaded(saved.store.values().files());
+        let mut rebuild = Rebuild::new(self.salt, saved, self.last.index, history);
+        let mut save = |write| {
+            if let Some(queue) = &queue {
+                queue.push(UndoTask::Write(Box::new(write)));
+                queue.wait();
+            }
+        };
+        let mut bytes = Vec::new();
+        for (number, path, length) in self.segments.iter().take_while(|_| proceed()) {
+            let read = descriptors::retry(|| File::open(path)).and_then(|mut file| {
+                bytes.resize(file.metadata()?.len().min(*length) as usize, 0);
+                file.read_exact(&mut bytes)
+            });
+            read.map_err(|error| read_error(path, error))?;
+            rebuild.push(*number, &bytes, &mut save).map_err(|error| replay_error(path, error))?;
+            spill(rebuild.store_mut(), files)
+                .map_err(|error| RecoveryError::Unreadable(path.clone(), error))?;
+        }
+        rebuild.finish().map_err(|error| RecoveryError::Corrupt(error.to_string()))
+    }
+}
+
+/// Moves the large values of a store that is being loaded into files. On a full disk they stay in
+/// memory as far as the store's limit allows, so that the node can still serve. Then it waits.
+fn spill(
+    store: &mut Store,
+    files: &mut Directory<'_, impl FnMut(usize) -> bool>,
+    is_disk_full: &Cell<bool>,
+    proceed: impl Fn() -> bool,
+) -> io::Result<()> {
+    static THROTTLE: Throttle = Throttle::new();
+    let fits = |store: &Store| {
+        store.footprint().checkpoint_bytes() < store.memory_limit().unwrap_or(u64::MAX)
+    };
+    while !(is_disk_full.get() && fits(store)) && proceed() {
+        is_disk_full.set(store.values_mut().spill(files).is_err());
+        if !is_disk_full.get() {
+            break;
+        }
+        let error = files.take_failure();
+        if !is_full(&error) {
+            return Err(io::Error::other(format!(
+                "its values cannot be written to files: {error}"
+            )));
+        }
+        if !fits(store) {
+            if THROTTLE.allows() {
+                warn!("the disk has no room for the values of the state; free some space");
+            }
+            sleep(DISK_FULL_RETRY);
+        }
+    }
+    Ok(())
+}

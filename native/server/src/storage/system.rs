@@ -1,0 +1,5 @@
+//! What the operating system says about the process and its disks. It is here because that takes
+//! reading files.
+
+pub(crate) mod limits;
+pub(crate) mod process;

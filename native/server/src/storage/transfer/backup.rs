@@ -1,0 +1,124 @@
+//! Encodes a backup of a running node, for a client that may read slowly.
+
+use crate::storage::clones::CloneHandle;
+use crate::storage::files::datadir::create_private;
+use crate::storage::log::writer::WriterHandle;
+use crate::storage::system::limits::measure_volume;
+use raft_kv_backup::{Backup, Chunk, Format, Source};
+use raft_kv_core::id::{ClusterId, Ticket};
+use raft_kv_core::replica::storage::CloneHolder;
+use raft_kv_core::wal::Snapshot;
+use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use tracing::warn;
+
+/// The size of the chunks that are read from the temporary file.
+const CHUNK_BYTES: u64 = 64 << 10;
+
+/// While the file is written, the client gets a chunk after this much, so that it does not time
+/// out.
+const SEND_INTERVAL_BYTES: usize = 64 << 20;
+
+/// A clone of the applied state. The log may wait until it is streamed or dropped.
+#[derive(Debug)]
+pub struct StateClone {
+    pub(crate) snapshot: Snapshot,
+    handle: CloneHandle,
+    spool: PathBuf,
+}
+
+/// Removes the temporary file when it is dropped. It has a name so that it counts as the node's
+/// own, and does not lower the capacity.
+struct Spool(PathBuf);
+
+impl Drop for Spool {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// Fails unless the temporary `file` can grow by `bytes`, and leave room for a segment of the log.
+pub(in crate::storage) fn check_room(file: &Path, bytes: u64) -> io::Result<()> {
+    let volume = file.parent().and_then(measure_volume);
+    let has_room = volume.is_none_or(|volume| volume.has_room_for_temporary(bytes));
+    if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
+}
+
+impl StateClone {
+    /// Takes the `snapshot` that the replica has registered for the backup with this `id`.
+    pub(crate) fn new(id: Ticket, snapshot: Snapshot, writer: &WriterHandle) -> Self {
+        let handle = writer.clones.handle(CloneHolder::Backup(id));
+        Self { snapshot, handle, spool: writer.dir.new_spool() }
+    }
+
+    /// Passes the backup to `send`, which returns a chunk that the client has not taken within a
+    /// short time. Once the clone is costly, the rest goes through a temporary file in the data
+    /// directory, so that the client holds neither memory nor the log.
+    ///
+    /// # Errors
+    /// That of `send` or of the file, or a value is [corrupt](crate::storage::files::values::corruption_in).
+    pub(crate) fn stream(
+        self,
+        cluster: ClusterId,
+        format: Format,
+        send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
+    ) -> io::Result<()> {
+        let report_corruption = self.handle.corruption_reporter();
+        self.encode(cluster, format, send).inspect_err(report_corruption)
+    }
+
+    fn encode(
+        self,
+        cluster: ClusterId,
+        format: Format,
+        send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
+    ) -> io::Result<()> {
+        let Self { snapshot, handle, spool } = self;
+        // Each byte is measured first, and encoded later.
+        let advance = |bytes| _ = handle.advance(bytes / 2);
+        let backup = Backup::new(Source::Cluster, cluster, snapshot);
+        if let Some(warning) = format.warning(&backup) {
+            warn!("in the snapshot, {warning}");
+        }
+        let (mut chunks, mut unsent) =
+            (format.encode(&backup, advance).map_err(io::Error::other)?, None);
+        while unsent.is_none() || !handle.is_costly() {
+            if unsent.is_none() {
+                unsent = chunks.next().transpose().map_err(io::Error::other)?;
+                unsent.iter().for_each(|(bytes, _)| advance(bytes.len()));
+            }
+            let Some(chunk) = unsent else { return Ok(()) };
+            unsent = send(chunk)?;
+        }
+        let spool = Spool(spool);
+        let file = create_private(&spool.0)?;
+        let (total, mut read) = (chunks.remaining_bytes(), 0);
+        // Returns whether there is more to send.
+        let mut send_next = || {
+            unsent = unsent.take().map_or(Ok(None), &send)?;
+            if unsent.is_none() && read < total {
+                let mut bytes = vec![0; (total - read).min(CHUNK_BYTES) as usize];
+                file.read_exact_at(&mut bytes, read)?;
+                read += bytes.len() as u64;
+                unsent = Some((bytes, total - read));
+            }
+            io::Result::Ok(unsent.is_some())
+        };
+        let mut written = 0;
+        for chunk in chunks {
+            let (bytes, remaining) = chunk.map_err(io::Error::other)?;
+            check_room(&spool.0, remaining)?;
+            (&file).write_all(&bytes)?;
+            advance(bytes.len());
+            written += bytes.len();
+            if written >= SEND_INTERVAL_BYTES {
+                written = 0;
+                send_next()?;
+            }
+        }
+        drop((backup, handle));
+        while send_next()? {}
+        Ok(())
+    }
+}

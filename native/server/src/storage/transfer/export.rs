@@ -1,0 +1,201 @@
+//! Reads the state of a stopped node from its data directory, without changing anything there.
+
+use crate::error::NodeError;
+use crate::storage::files::datadir::io_error;
+use crate::storage::startup::diverged;
+use crate::storage::startup::recovery::{
+    self, Content, READ_CHUNK_BYTES, RecoveredState, RecoveryError, Salvaged, StoredSnapshot,
+    unsupported_error,
+};
+use raft_kv_backup::Progress;
+use raft_kv_backup::{Backup, Scratch, Source};
+use raft_kv_core::api::CLUSTER_VERSION_MAX;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{EntryId, NodeId};
+use raft_kv_core::wal::{ReplayError, Snapshot};
+use raft_kv_net::clock::format_time;
+use std::cell::Cell;
+use std::mem;
+use std::path::Path;
+
+/// How many lost keys a warning names.
+const NAMED_KEYS_MAX: usize = 100;
+
+/// Returns the node that owns the directory at `path`, and its state with the whole log applied.
+///
+/// The end of the log is included although it is not known to be committed: a node records the
+/// commit index late, so clients may have been told that those writes succeeded.
+///
+/// With `salvages`, a corrupt directory gives the state before the corruption, with a
+/// [warning](Backup::warnings) that says what is lost.
+///
+/// # Errors
+/// The directory is in use, unreadable, corrupt, diverged, of another version, or holds no state.
+pub fn read(
+    path: &Path,
+    salvages: bool,
+    progress: &Progress,
+) -> Result<(NodeId, Backup), NodeError> {
+    diverged::check(path).map_err(|_| {
+        corrupt(path, "its state differs from the majority's, as its file `diverged` records")
+    })?;
+    let no_state = || {
+        NodeError::other(format!(
+            "{} holds no data of a node; give the data directory of a node that has run in the \
+             cluster",
+            path.display()
+        ))
+    };
+    // Holds the directory's lock until the end of the function.
+    let mut inspected = recovery::inspect_offline(path)?;
+    inspected.check_cluster_version(CLUSTER_VERSION_MAX)?;
+    let whole = match mem::replace(&mut inspected.content, Content::Empty) {
+        Content::Intact(recovered) => {
+            let RecoveredState { identity, durable, snapshot, .. } = *recovered;
+            let (entries, commit) = (durable.entries, durable.commit);
+            let state = snapshot.map_or(Ok(Snapshot::default()), |it| load(it, progress));
+            state.map(|state| Salvaged { identity, state, entries, commit })
+        }
+        Content::Empty => return Err(no_state()),
+        Content::Corrupt { reason, .. } => Err(RecoveryError::Corrupt(reason)),
+    };
+    let (Salvaged { identity, mut state, entries, commit }, mut corruption) = match whole {
+        Ok(whole) => (whole, None),
+        Err(RecoveryError::Corrupt(reason)) if salvages => {
+            let has_state =
+                |it: &Salvaged| it.state.meta.last.index.0 > 0 || !it.entries.is_empty();
+            let salvaged = inspected.salvage().filter(has_state);
+            let nothing = || corrupt(path, &format!("{reason}, and nothing can be rescued"));
+            (salvaged.ok_or_else(nothing)?, Some(reason))
+        }
+        Err(RecoveryError::Corrupt(reason)) => return Err(rescuable(path, &reason)),
+        Err(RecoveryError::Value(corruption)) => {
+            return Err(rescuable(path, &corruption.to_string()));
+        }
+        Err(RecoveryError::Unsupported(file, format)) => {
+            return Err(unsupported_error(&file, format));
+        }
+        Err(RecoveryError::Unreadable(file, error)) => return Err(io_error("read", &file, &error)),
+    };
+    let (total, mut scratch) = (entries.len() as u64, Scratch::new(None));
+    let (mut committed_index, mut committed_revision) =
+        (state.meta.last.index, state.store.revision());
+    for (done, entry) in (1..).zip(entries) {
+        let before = salvages.then(|| state.clone());
+        match (state.apply(&entry), before) {
+            (Ok(()), _) => {}
+            (Err(ReplayError::Unsupported(format)), _) => {
+                return Err(unsupported_error(path, format));
+            }
+            (Err(error), None) => return Err(rescuable(path, &error.to_string())),
+            (Err(error), Some(before)) => {
+                (state, corruption) = (before, Some(error.to_string()));
+                break;
+            }
+        }
+        scratch.spill(&mut state.store).map_err(|error| NodeError::other(error.to_string()))?;
+        if state.meta.last.index <= commit {
+            (committed_index, committed_revision) = (state.meta.last.index, state.store.revision());
+        }
+        progress.items("Applying log entries", done, total);
+    }
+    if state.meta.last == EntryId::default() {
+        return Err(no_state());
+    }
+    let mut warnings = Vec::from_iter(corruption.map(|reason| loss(&reason, &state)));
+    if salvages {
+        warnings.extend(state.store.delete_unreadable_keys().map(|keys| lost_keys(&keys)));
+    } else if let Err(corruption) = state.store.values().verify(&state.store.live_values()) {
+        return Err(rescuable(path, &corruption.to_string()));
+    }
+    let backup = Backup::new(Source::DataDirectory, identity.cluster, state);
+    Ok((identity.node, Backup { committed_index, committed_revision, warnings, ..backup }))
+}
+
+/// Says what a salvaged `state` lacks.
+fn loss(reason: &str, state: &Snapshot) -> String {
+    let (index, revision) = (state.meta.last.index, state.store.revision());
+    let time = Some(state.store.time_of(revision)).filter(|time| time.0 > 0);
+    let time = time.map(|time| format!(", written at {}", format_time(time))).unwrap_or_default();
+    format!(
+        "the directory is corrupt ({reason}), so all writes after entry {index} are lost; the last \
+         rescued revision is {revision}{time}"
+    )
+}
+
+/// Says what is gone after [`Store::drop_corrupt`](raft_kv_core::store::Store::drop_corrupt).
+fn lost_keys(keys: &[Bytes]) -> String {
+    let named = keys.iter().take(NAMED_KEYS_MAX).map(|key| format!("\"{}\"", key.escape_ascii()));
+    let more = if keys.len() > NAMED_KEYS_MAX { ", ..." } else { "" };
+    format!(
+        "a value file is corrupt, so the whole history and {} keys are lost: [{}{more}]",
+        keys.len(),
+        named.collect::<Vec<_>>().join(", ")
+    )
+}
+
+fn load(snapshot: StoredSnapshot, progress: &Progress) -> Result<Snapshot, RecoveryError> {
+    let (done, total) = (Cell::new(0), snapshot.size_mib() << 20);
+    snapshot.read(|| {
+        progress.bytes("Loading the snapshot", done.get(), total);
+        done.update(|done| done + READ_CHUNK_BYTES as u64);
+        true
+    })
+}
+
+fn rescuable(path: &Path, reason: &str) -> NodeError {
+    let mut error = corrupt(path, reason);
+    error.message += ", or rescue the writes before the corruption with export --salvage";
+    error
+}
+
+fn corrupt(path: &Path, reason: &str) -> NodeError {
+    NodeError::other(format!(
+        "data directory {} is corrupt: {reason}; use the directory of another node, or a backup",
+        path.display()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::{Identity, Origin};
+    use crate::storage::files::datadir::DataDir;
+    use crate::storage::transfer::import::write_log;
+    use raft_kv_core::api::{Command, Condition, Write};
+    use raft_kv_core::id::{ClusterId, Incarnation, Index, Term};
+    use raft_kv_core::raft::{Entry, Payload};
+    use raft_kv_core::time::ClusterTime;
+    use raft_kv_core::wal;
+
+    #[test]
+    fn entries_beyond_the_commit_index_are_applied_and_reported() {
+        let set = |key: &str| {
+            let write = Write::set(key.into(), "".into(), Condition::Any);
+            Payload::Command(Command::new(None, write).encode())
+        };
+        let entry = |payload| Entry { term: Term(1), time: ClusterTime(0), payload };
+        let entries =
+            [Payload::Noop, set("a"), set("b"), Payload::Noop, set("c")].map(entry).into();
+        let write =
+            wal::DiskWrite { first: Index(1), entries, commit: Index(2), ..Default::default() };
+        let identity = Identity {
+            cluster: ClusterId(1),
+            node: NodeId(2),
+            incarnation: Incarnation(3),
+            salt: 4,
+            starts: 1,
+            segment: 1,
+            origin: Origin::Joined,
+        };
+        let (temporary, progress) = (tempfile::tempdir().unwrap(), Progress::new(false));
+        let dir = DataDir::lock(temporary.path()).unwrap().prepare_member().unwrap();
+        write_log(&dir, &identity, &write).unwrap();
+        dir.write_identity(&identity, &mut Vec::new()).unwrap();
+        drop(dir);
+
+        let summary = read(temporary.path(), false, &progress).unwrap().1.summary();
+        assert_eq!(summary.keys, 3);
+        assert_eq!(summary.uncommitted.unwrap().to_string(), "entries 3 to 5 (revisions 3 to 4)");
+    }
+}

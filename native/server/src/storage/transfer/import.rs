@@ -1,0 +1,207 @@
+//! Creates a data directory that starts from a snapshot.
+//!
+//! A marker file exists from before the first write until after the last. A node refuses to start
+//! on a marked directory, so an interrupted restore is never taken for an empty or a whole one.
+
+use crate::error::NodeError;
+use crate::identity::{Identity, Origin, random};
+use crate::storage::files::datadir::{
+    DataDir, create_marker, create_private, fill_with_zeros, io_error, is_present,
+};
+use crate::storage::files::layout::{self, SNAP, WAL};
+use crate::storage::files::name::own_files;
+use raft_kv_backup::Progress;
+use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::wal::snapshot::Encoder;
+use raft_kv_core::wal::{DiskWrite, Op, Replayed, SEGMENT_BYTES, Snapshot, Wal};
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// The name of the marker, an empty file in `member`.
+const MARKER: &str = "restoring";
+
+/// An empty file in `member` if the node began with a restored state.
+pub(in crate::storage) const RESTORED: &str = "restored";
+
+/// The directory that exists at the root of an otherwise empty file system.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// How much of the snapshot is encoded at a time.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// Whether the node of the data directory `path` began with a restored state.
+pub(crate) fn is_restored(path: &Path) -> bool {
+    layout::member(path).join(RESTORED).exists()
+}
+
+/// Whether a restore into `path` has begun and not finished.
+pub(in crate::storage) fn is_unfinished(path: &Path) -> io::Result<bool> {
+    is_present(&layout::files(path).join(MARKER))
+}
+
+/// Checks that no restore into `path` was interrupted.
+///
+/// # Errors
+/// The directory is marked, or cannot be read.
+pub(in crate::storage) fn check_finished(path: &Path) -> Result<(), NodeError> {
+    if is_unfinished(path).map_err(|error| io_error("read", path, &error))? {
+        return Err(NodeError::other(format!(
+            "a restore into data directory {} did not finish; run raft-kv restore again",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that the data directory `path` has no data, or only that of an interrupted restore.
+///
+/// # Errors
+/// It has other data, perhaps of an older version, or cannot be read.
+pub fn check_target(path: &Path) -> Result<(), NodeError> {
+    let member = layout::member(path);
+    let is_data = |name: &OsStr| match name.to_str() {
+        Some(LOST_AND_FOUND) => false,
+        Some(SNAP) => member.join(SNAP).is_dir(),
+        Some(WAL) => fs::read_dir(member.join(WAL)).is_ok_and(|mut it| it.next().is_some()),
+        _ => true,
+    };
+    if path.exists() {
+        layout::check(path)?;
+    }
+    let is_free = || {
+        let is_empty =
+            fs::read_dir(&member)?.all(|it| it.is_ok_and(|it| !is_data(&it.file_name())));
+        io::Result::Ok(is_empty || member.join(MARKER).is_file())
+    };
+    match is_free() {
+        Ok(false) => {}
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(io_error("read", path, &error));
+        }
+        Ok(true) | Err(_) => return Ok(()),
+    }
+    Err(NodeError::other(format!(
+        "data directory {} is not empty; stop its node and add --replace, or choose another \
+         --data-dir",
+        path.display()
+    )))
+}
+
+/// Durably creates the data directory of `node` at `path`, from the results of
+/// [`Backup::restore`](raft_kv_backup::Backup::restore).
+///
+/// # Errors
+/// As for [`check_target`], or the directory is in use or cannot be written.
+pub fn create(
+    path: &Path,
+    cluster: ClusterId,
+    node: NodeId,
+    snapshot: Snapshot,
+    progress: &Progress,
+) -> Result<(), NodeError> {
+    let dir = if path.exists() { DataDir::lock(path)? } else { DataDir::create(path)? };
+    check_target(path)?;
+    let dir = dir.prepare_member()?;
+    let write = || {
+        create_marker(dir.path(), MARKER)?;
+        write_files(&dir, cluster, node, snapshot, progress)?;
+        fs::remove_file(dir.path().join(MARKER))?;
+        dir.sync()
+    };
+    write().map_err(|error| {
+        NodeError::other(format!(
+            "cannot write to data directory {} ({error}); check its permissions and free space, \
+             and run raft-kv restore again",
+            path.display()
+        ))
+    })
+}
+
+/// Replaces a node's files in `dir` with those of a new incarnation that starts from `snapshot`.
+/// The caller keeps nodes from starting on the result of a crash.
+pub(in crate::storage) fn write_files(
+    dir: &DataDir,
+    cluster: ClusterId,
+    node: NodeId,
+    snapshot: Snapshot,
+    progress: &Progress,
+) -> io::Result<()> {
+    let random = || random().map_err(io::Error::other);
+    let members = snapshot.meta.configuration.members.values();
+    let identity = &Identity {
+        cluster,
+        node,
+        incarnation: Incarnation(random()?.max(1)),
+        salt: random()? as u32,
+        starts: 0,
+        segment: 1,
+        origin: Origin::Bootstrapped(members.map(|member| member.address.clone()).collect()),
+    };
+    // This is what a node logs when it installs a leader's snapshot.
+    let last = snapshot.meta.last;
+    let install = DiskWrite {
+        hard_state: Some(HardState { term: last.term, vote: None }),
+        installed: Some(Box::new(snapshot.meta.clone())),
+        commit: last.index,
+        ..DiskWrite::default()
+    };
+    create_marker(dir.path(), RESTORED)?;
+    own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
+    dir.store(&dir.snapshot(last), |file| write_snapshot(file, snapshot, progress))?;
+    write_log(dir, identity, &install)?;
+    dir.write_identity(identity, &mut Vec::new())
+}
+
+/// Creates a log that holds only `write`. Its snapshot, if any, must be in place.
+pub(in crate::storage) fn write_log(
+    dir: &DataDir,
+    identity: &Identity,
+    write: &DiskWrite,
+) -> io::Result<()> {
+    let mut wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &Replayed::default());
+    let mut ops = wal.append(write);
+    // Without a sync marker, corruption of the only record would look like an empty log.
+    wal.on_synced();
+    ops.extend(wal.append_sync_marker(write.commit).into_iter().flatten());
+    for op in ops {
+        match op {
+            Op::OpenSegment { number, bytes, header } => {
+                let mut file = create_private(&dir.segment(number))?;
+                fill_with_zeros(&mut file, 0, bytes)?;
+                file.write_all_at(&header, 0)?;
+                file.sync_all()?;
+            }
+            Op::Write { number, offset, bytes } => {
+                let file = File::options().write(true).open(dir.segment(number))?;
+                file.write_all_at(&bytes, offset)?;
+                file.sync_all()?;
+            }
+            Op::StoreSnapshot(_)
+            | Op::Receive { .. }
+            | Op::StoreReceived(_)
+            | Op::Retire { .. } => {}
+        }
+    }
+    Ok(())
+}
+
+fn write_snapshot(file: &mut File, snapshot: Snapshot, progress: &Progress) -> io::Result<()> {
+    // The size in memory exceeds the encoded size, so the progress shown is a lower bound.
+    let total = snapshot.store.footprint().data_bytes() as u64;
+    let (mut encoder, mut offset) = (Encoder::new(snapshot, CHUNK_BYTES), 0);
+    loop {
+        let Some((chunk, is_last)) = encoder.chunk(offset).map_err(io::Error::other)? else {
+            continue;
+        };
+        file.write_all(&chunk)?;
+        offset += chunk.len() as u64;
+        progress.bytes("Writing", offset, total);
+        if is_last {
+            return Ok(());
+        }
+    }
+}

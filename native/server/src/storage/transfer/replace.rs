@@ -1,0 +1,177 @@
+//! Replaces the data in a data directory with a restored state, and keeps the old data.
+//!
+//! The new `member` is written in a folder beside the old one. Then the old one moves away, and the
+//! new one takes its place. A start after a crash [settles](settle) on one of the two, so a node
+//! never finds the directory empty. The data directory itself stays, because it may be a mount
+//! point or a link.
+
+use crate::error::NodeError;
+use crate::storage::files::datadir::{
+    DataDir, create_directory, io_error, is_present, sync_directory,
+};
+use crate::storage::files::layout::{self, MEMBER, SNAP, WAL, member};
+use crate::storage::files::name::{IDENTITY, Name, own_files};
+use crate::storage::files::undo;
+use crate::storage::startup::bootstrap_marker::ARCHIVE;
+use crate::storage::startup::wal_dir;
+use crate::storage::transfer::import;
+use raft_kv_backup::Progress;
+use raft_kv_core::id::{ClusterId, NodeId};
+use raft_kv_core::wal::Snapshot;
+use raft_kv_net::clock::wall_time;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// The folder in which the new `member` is written.
+const STAGING: &str = "member.replacement";
+
+/// The files of `member` that have no [`Name`], and say nothing without a log.
+const MARKERS: [&str; 7] =
+    ["labels", "raft-kv.history", "superseded", "diverged", "restoring", SNAP, ARCHIVE];
+
+/// Does as [`create`](import::create), but moves any data in `path` [aside](move_aside). Returns
+/// where that is.
+///
+/// # Errors
+/// The directory is in use or cannot be written. It then still has its data.
+pub fn replace(
+    path: &Path,
+    cluster: ClusterId,
+    node: NodeId,
+    snapshot: Snapshot,
+    progress: &Progress,
+) -> Result<Option<PathBuf>, NodeError> {
+    settle(path)?;
+    if import::check_target(path).is_ok() {
+        return import::create(path, cluster, node, snapshot, progress).map(|()| None);
+    }
+    let _lock = lock(path)?;
+    let staging = path.join(STAGING);
+    let aside = import::create(&staging, cluster, node, snapshot, progress)
+        .and_then(|()| rename_member(path));
+    let settled = settle_locked(path).map_err(|error| io_error("write to", path, &error));
+    aside.and_then(|aside| settled.map(|()| Some(aside)))
+}
+
+/// Durably moves the data in `path` to the new data directory `PATH/before-restore-SECONDS`, and
+/// returns that. Does nothing if there is no data.
+///
+/// # Errors
+/// The directory is in use, or its `member` cannot be renamed.
+pub fn move_aside(path: &Path) -> Result<Option<PathBuf>, NodeError> {
+    settle(path)?;
+    if import::check_target(path).is_ok() {
+        return Ok(None);
+    }
+    let _lock = lock(path)?;
+    rename_member(path).map(Some)
+}
+
+/// Deletes the data directory `aside` of a node that had no log, unless it has quarantined files or
+/// an operator's. Returns whether it is gone.
+pub(in crate::storage) fn delete_if_empty(aside: &Path) -> bool {
+    let member = member(aside);
+    let Ok(files) = own_files(&member).map(Vec::from_iter) else { return false };
+    if files.iter().any(|(name, _)| *name == Name::Quarantined) {
+        return false;
+    }
+    let others = MARKERS.map(|name| member.join(name));
+    for file in files.into_iter().map(|(_, file)| file).chain(others) {
+        let _ = fs::remove_file(file);
+    }
+    wal_dir::delete_if_empty(&member);
+    // Without a log, there are no changes to undo.
+    let _ = fs::remove_dir_all(member.join(undo::FOLDER));
+    // A conversion from etcd may have left this folder empty.
+    let _ = fs::remove_dir(member.join(WAL));
+    [&*member, aside].into_iter().try_for_each(fs::remove_dir).is_ok()
+}
+
+/// Finishes or undoes a replacement or a [move of the log](wal_dir) that a crash has interrupted.
+///
+/// # Errors
+/// The directory is in use or cannot be written.
+pub(crate) fn settle(path: &Path) -> Result<(), NodeError> {
+    wal_dir::finish_move(path)?;
+    if is_present(&path.join(STAGING)).map_err(|error| io_error("read", path, &error))? {
+        let _lock = DataDir::lock(path)?;
+        settle_locked(path).map_err(|error| io_error("write to", path, &error))?;
+    }
+    Ok(())
+}
+
+fn settle_locked(path: &Path) -> io::Result<()> {
+    let (staging, staged) = (path.join(STAGING), member(&path.join(STAGING)));
+    let is_whole = is_present(&staged.join(IDENTITY))? && !import::is_unfinished(&staging)?;
+    if is_whole && !is_present(&member(path))? {
+        fs::rename(staged, member(path))?;
+        sync_directory(path)?;
+    }
+    // An unused replacement must not come back after the node has lost its data.
+    match fs::remove_dir_all(staging) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_directory(path)),
+    }
+}
+
+/// Locks `path`, and checks that all its data is in `member`.
+fn lock(path: &Path) -> Result<DataDir, NodeError> {
+    let dir = DataDir::lock(path)?;
+    layout::check(path)?;
+    Ok(dir)
+}
+
+fn rename_member(path: &Path) -> Result<PathBuf, NodeError> {
+    let seconds = wall_time().0 / 1_000_000..;
+    let mut names = seconds.map(|it| path.join(format!("before-restore-{it}")));
+    let (member, aside) = (member(path), names.find(|it| !it.exists()).expect("it has no end"));
+    let rename = || {
+        // The new data would not be on the disk that the link leads to.
+        if member.is_symlink() {
+            return Err(io::Error::other("it is a link"));
+        }
+        create_directory(&aside)?;
+        fs::rename(&member, aside.join(MEMBER))?;
+        sync_directory(&aside).and_then(|()| sync_directory(path))
+    };
+    rename().map_err(|error| {
+        let _ = fs::remove_dir(&aside);
+        NodeError::other(format!(
+            "cannot rename {} ({error}); move all its files elsewhere, and restore into it",
+            member.display()
+        ))
+    })?;
+    Ok(aside)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crash_leaves_the_old_data_or_the_whole_new_data() {
+        // Whether the new data is whole, whether the old data has moved, and which one remains.
+        for (is_whole, has_moved, expected) in [
+            (false, false, Some("old")),
+            (true, false, Some("old")),
+            (true, true, Some("new")),
+            (false, true, None),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let (path, staging) = (dir.path(), dir.path().join(STAGING));
+            for (root, text) in [(path, "old"), (&staging, "new")] {
+                fs::create_dir_all(member(root)).unwrap();
+                fs::write(member(root).join(IDENTITY), text).unwrap();
+            }
+            if !is_whole {
+                fs::write(member(&staging).join("restoring"), "").unwrap();
+            }
+            if has_moved {
+                rename_member(path).unwrap();
+            }
+            settle(path).unwrap();
+            assert_eq!(fs::read_to_string(member(path).join(IDENTITY)).ok().as_deref(), expected);
+            assert!(!staging.exists());
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The backup file that `raft-cli restore` sends to a waiting node, and its restore.
+
+use crate::error::NodeError;
+use crate::options::{BootstrapMode, NodeOptions};
+use crate::storage::files::datadir::create_private;
+use crate::storage::startup::recovery;
+use crate::storage::transfer::replace;
+use raft_kv_backup::{Progress, file};
+use raft_kv_core::wire::RestoreOrder;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use tracing::info;
+
+/// The name of the file. It is beside `member`, which the restore replaces.
+const FILE: &str = "restore.upload";
+
+/// Writes a piece of the file in the data directory `dir`. Offset 0 begins a new file.
+///
+/// # Errors
+/// The write fails, or would leave a hole.
+pub(crate) fn write(dir: &Path, offset: u64, data: &[u8]) -> io::Result<()> {
+    let path = dir.join(FILE);
+    let file = if offset == 0 {
+        create_private(&path)?
+    } else {
+        File::options().write(true).open(path)?
+    };
+    if offset != file.metadata()?.len() {
+        return Err(io::Error::other("another restore is running"));
+    }
+    file.write_all_at(data, offset)
+}
+
+/// Whether `dir` has such a file.
+pub(crate) fn exists(dir: &Path) -> bool {
+    dir.join(FILE).is_file()
+}
+
+/// Deletes the file, if there is one.
+pub(crate) fn discard(dir: &Path) {
+    let _ = fs::remove_file(dir.join(FILE));
+}
+
+/// Restores the file into the data directory of a stopped node, and deletes it.
+///
+/// # Errors
+/// The node has got data meanwhile, the file is not the one that was ordered, or the directory
+/// cannot be written. The node's files are then unchanged.
+pub(crate) fn restore(options: &NodeOptions, order: &RestoreOrder) -> Result<(), NodeError> {
+    let restored = restore_file(options, order);
+    discard(&options.data_dir);
+    restored
+}
+
+fn restore_file(options: &NodeOptions, order: &RestoreOrder) -> Result<(), NodeError> {
+    let (dir, progress) = (&options.data_dir, Progress::new(false));
+    let failed = |reason: &str| NodeError::other(reason.to_owned());
+    let BootstrapMode::Cluster(addresses) = &options.mode else { return Ok(()) };
+    if !recovery::inspect(dir)?.has_no_log() {
+        return Err(failed("the node has data by now"));
+    }
+    let (backup, verified) =
+        file::read(&dir.join(FILE), false, &progress).map_err(|it| failed(&it.to_string()))?;
+    if verified.checksum.0[..] != order.checksum[..] {
+        return Err(failed("another restore has replaced the uploaded file"));
+    }
+    let snapshot = backup.first_snapshot(addresses, order.bump);
+    let snapshot = snapshot.ok_or_else(|| failed("the revision cannot be raised that far"))?;
+    let (keys, revision) = (snapshot.store.len(), snapshot.store.revision());
+    let cluster = options.cluster_id(addresses).restored(order.seed);
+    let aside = replace::replace(dir, cluster, options.id, snapshot, &progress)?;
+    info!("restored {keys} keys at revision {revision}, as a member of cluster {cluster}");
+    if let Some(aside) = aside.filter(|aside| !replace::delete_if_empty(aside)) {
+        info!("the earlier files are kept in {}", aside.display());
+    }
+    Ok(())
+}
