@@ -297,7 +297,8 @@ impl Replica {
         let mut raft = Raft::restore(config.for_raft(), durable, now)?;
         // The first output only delivers entries, or requests the load that the driver has begun.
         let delivered = raft.output().map_or(applied.index, |output| output.committed.last());
-        let (mut store, restored_commit) = (Store::default(), raft.commit_index());
+        let mut store = Store::default();
+        let restored_commit = raft.commit_index();
         store.values_mut().set_limits(config.limits.values);
         Ok(Self {
             ticks: Ticks::new(raft.log().last()),
@@ -433,8 +434,8 @@ impl Replica {
     pub fn effects_within(&mut self, now: Instant, accounts: &mut dyn Accounts) -> Effects {
         self.state.now = self.state.now.max(now);
         self.work = Work::default();
-        let (is_loading, is_diverged) =
-            (self.state.raft.inspect().is_loading(), self.is_diverged());
+        let is_loading = self.state.raft.inspect().is_loading();
+        let is_diverged = self.is_diverged();
         let has_store = !is_loading && !is_diverged;
 
         // 1. Apply. Every later step sees the newest store, and a leader that has just stepped down

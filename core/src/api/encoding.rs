@@ -192,7 +192,8 @@ mod tests {
     #[test]
     fn commands_round_trip_and_short_forms_share_long_values() {
         let session = Session { client: ClientId(7), opened: Index(1), sequence: Sequence(300) };
-        let (key, long) = (Bytes::from("key"), Bytes::from("x".repeat(900)));
+        let key = Bytes::from("key");
+        let long = Bytes::from("x".repeat(900));
         let put = || Put::new(key.clone(), long.clone());
         let update = |put| Condition::Revision(Revision(9)).put(put);
         let elsewhere = Vec::from_iter(Condition::Absent.compare(&"other".into()));

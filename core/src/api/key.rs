@@ -87,7 +87,8 @@ impl Ord for Key {
             return self.as_bytes().cmp(other.as_bytes());
         };
         let [ours, theirs] = [bytes, theirs].map(|bytes| {
-            let (first, last) = (bytes.first_chunk(), bytes.last_chunk());
+            let first = bytes.first_chunk();
+            let last = bytes.last_chunk();
             let first = u128::from_be_bytes(*first.expect("22 are more than 16"));
             (first, u64::from_be_bytes(*last.expect("22 are more than 8")))
         });
@@ -133,7 +134,8 @@ mod tests {
         assert_eq!(size_of::<Key>(), 24);
         let of = |length: usize| vec![b'k'; length];
         for length in 0..=SHORT_BYTES_MAX + 2 {
-            let (key, next) = (Key::new(&of(length)), Key::new(&of(length + 1)));
+            let key = Key::new(&of(length));
+            let next = Key::new(&of(length + 1));
             assert_eq!((key.as_bytes(), key.to_bytes()), (&of(length)[..], of(length).into()));
             assert_eq!((key.cmp(&next), key == next), (Ordering::Less, false));
             let same = Key::new(&of(length));

@@ -93,7 +93,8 @@ struct Writes<'a> {
 /// branches of one nested transaction never conflict, because only one is executed.
 fn collect_writes<'a>(branch: &'a [Op], all: &mut Writes<'a>) -> Result<(), Error> {
     // Each put and delete, with the index of the operation in `branch` that contains it.
-    let (mut puts, mut deletes) = (Vec::new(), Vec::new());
+    let mut puts = Vec::new();
+    let mut deletes = Vec::new();
     for (owner, op) in branch.iter().enumerate() {
         match op {
             Op::Range(_) | Op::Claim { .. } => {}

@@ -31,7 +31,8 @@ impl Replica {
             }
             let entry = self.state.raft.log().entry(index);
             let entry = entry.expect("entries are not compacted before they are applied");
-            let (id, time) = (EntryId { term: entry.term, index }, entry.time);
+            let id = EntryId { term: entry.term, index };
+            let time = entry.time;
             let Payload::Command(bytes) = &entry.payload else {
                 self.advance_applied(id);
                 if let Some((origin, Some(preview))) = self.pending.take_change(id) {
@@ -211,8 +212,8 @@ impl Replica {
         match command.write {
             // Any other result could be compacted while the response waits.
             Write::Txn(txn) if count_replicas && !txn.needs_history() => {
-                let (index, deadline) =
-                    (id.index, self.state.now + self.state.config.timing.replica_count_timeout);
+                let index = id.index;
+                let deadline = self.state.now + self.state.config.timing.replica_count_timeout;
                 self.pending.add_count(PendingCount { origin, index, applied, txn, deadline });
             }
             write => self.complete_write(origin, applied, write),

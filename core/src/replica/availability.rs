@@ -102,7 +102,8 @@ impl AvailabilityTracker {
     /// Updates the availability. Heartbeats and election timeouts wake a node often enough that
     /// this needs no deadline of its own. Returns whether to ask the voters if they have a leader.
     pub(super) fn update(&mut self, state: &State) -> bool {
-        let (now, timeout) = (state.now, state.config.timing.election_timeout_max);
+        let now = state.now;
+        let timeout = state.config.timing.election_timeout_max;
         let grace = timeout * GRACE_TIMEOUTS;
         self.update_lag(state, state.config.timing.lag_limit());
         if state.has_complete_state() {
@@ -148,7 +149,8 @@ impl AvailabilityTracker {
     /// Tracks whether the node applies committed entries within `limit`. Measuring the effect
     /// covers every cause: a hung or slow disk, a slow link, a snapshot.
     fn update_lag(&mut self, state: &State, limit: Duration) {
-        let (now, commit) = (state.now, state.raft.inspect().known_commit());
+        let now = state.now;
+        let commit = state.raft.inspect().known_commit();
         let is_leader = state.is_leader();
         // No other node is ahead of the leader, and a large command delays all nodes alike.
         if is_leader || state.applying.is_some() {

@@ -64,7 +64,8 @@ struct NodeCall {
 
 impl NodeCall {
     fn new(call: Call, flow: Flow, caller: Caller, may_retry: bool) -> Self {
-        let (retry_at, attempted_at) = (None, Instant(0));
+        let retry_at = None;
+        let attempted_at = Instant(0);
         Self { call, flow, caller, may_retry, retry_at, attempted_at, was_late: false }
     }
 }
@@ -88,7 +89,7 @@ impl Calls {
     /// Ends a call without a result. `is_response_due` is false if its attempt has been dropped.
     pub(super) fn cancel(&mut self, ticket: Ticket, is_response_due: bool) {
         let Some(entry) = self.by_ticket.remove(&ticket) else { return };
-        match entry.as_ref().and_then(|it| it.retry_at) {
+        match entry.as_ref().and_then(|entry| entry.retry_at) {
             Some(at) => _ = self.retries.remove(&(at, ticket)),
             None if is_response_due => _ = self.by_ticket.insert(ticket, None),
             None => {}
@@ -130,7 +131,8 @@ impl Calls {
     fn attempt(&mut self, state: &State, ticket: Ticket, mut entry: NodeCall) -> Attempt {
         // This node's own log may lag so far that a session opened at its end counts as evicted.
         let request = entry.call.attempt(&mut self.sessions, state.raft.inspect().known_commit());
-        let (flow, caller) = (entry.flow, entry.caller.clone());
+        let flow = entry.flow;
+        let caller = entry.caller.clone();
         (entry.retry_at, entry.attempted_at) = (None, state.now);
         self.by_ticket.insert(ticket, Some(entry));
         Attempt { ticket, flow, caller, request }
@@ -166,7 +168,8 @@ impl Calls {
         if state.now < self.sweep_at {
             return Vec::new();
         }
-        let (mut expired, mut next) = (Vec::new(), Instant::MAX);
+        let mut expired = Vec::new();
+        let mut next = Instant::MAX;
         for (ticket, entry) in &self.by_ticket {
             let Some(NodeCall { call, .. }) = entry else { continue };
             if call.deadline() > state.now {

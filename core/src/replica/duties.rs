@@ -50,7 +50,8 @@ impl Replica {
         self.report_limits();
         match self.publisher.poll(&self.state) {
             Some(profile) if self.state.is_leader() => {
-                let (node, incarnation) = (self.state.config.id, self.state.config.incarnation);
+                let node = self.state.config.id;
+                let incarnation = self.state.config.incarnation;
                 self.hint(Hint::Profile(node, incarnation, profile));
             }
             Some(profile) => self.send_to_leader(PeerBody::Profile(profile)),

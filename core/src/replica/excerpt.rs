@@ -19,7 +19,8 @@ const DECODED_BYTES_MAX: usize = 1 << 10;
 
 /// The entries from `first` on, as `caller` may see them.
 pub(super) fn read(state: &State, caller: &Caller, first: Index) -> LogExcerpt {
-    let (raft, log) = (&state.raft, state.raft.log());
+    let raft = &state.raft;
+    let log = state.raft.log();
     let permissions_end = permissions_end(state);
     let summary = |index: Index| {
         let entry = log.entry(index)?;

@@ -109,7 +109,7 @@ impl Spools {
     /// Discards the files that no follower is receiving.
     pub(super) fn release(&mut self, state: &State) -> impl Iterator<Item = Fetch> {
         let is_unused =
-            |file: &EntryId| !state.raft.inspect().sent_snapshots().any(|it| it == *file);
+            |file: &EntryId| !state.raft.inspect().sent_snapshots().any(|sent| sent == *file);
         self.files.extract_if(.., is_unused).map(Fetch::Discard)
     }
 }

@@ -58,7 +58,8 @@ impl Garbage {
     }
 
     pub(super) fn update_pins(&mut self, state: &State, watchers: &Watchers) {
-        let (now, compacted) = (state.now, state.store.compact_revision());
+        let now = state.now;
+        let compacted = state.store.compact_revision();
         if now >= self.next_release.0 {
             self.release(self.next_release.1);
             self.next_release = (now + PIN_TIME, compacted);
@@ -82,7 +83,8 @@ impl Garbage {
     }
 
     pub(super) fn early_evictions(&self, state: &State) -> (u64, Option<Duration>) {
-        let recent = self.early_eviction.filter(|it| state.now - it.0 < Retention::AGE_MIN);
+        let recent =
+            self.early_eviction.filter(|eviction| state.now - eviction.0 < Retention::AGE_MIN);
         (self.early_evictions, recent.map(|(_, reach)| reach))
     }
 }

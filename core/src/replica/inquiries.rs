@@ -48,7 +48,7 @@ impl Inquiries {
         } else {
             (state.now - delay(state), INQUIRY_TICKETS_MAX)
         };
-        let late = pending.forwards().take_while(|(_, it)| it.sent_at <= sent_by);
+        let late = pending.forwards().take_while(|(_, forward)| forward.sent_at <= sent_by);
         let tickets = Vec::from_iter(late.take(tickets_max).map(|(ticket, _)| *ticket));
         (!tickets.is_empty()).then_some(PeerBody::Inquire { tickets })
     }

@@ -262,12 +262,15 @@ impl JobSource {
     }
 
     fn load(&self, directory: &dyn UndoDirectory, queries: &[(Ticket, Query)]) -> Done {
-        let (mut answers, mut values, mut room) = (Vec::new(), Vec::new(), self.unreserved_bytes());
+        let mut answers = Vec::new();
+        let mut values = Vec::new();
+        let mut room = self.unreserved_bytes();
         for (ticket, query) in queries {
             let mut budget = WorkBudget::new(self.limits.inline_work_max);
             budget.limit_result(usize::MAX, room);
             answers.push(self.answer(directory, (*ticket, query), &mut budget));
-            values.extend(budget.take_loaded().into_iter().inspect(|it| room -= it.1.len()));
+            values
+                .extend(budget.take_loaded().into_iter().inspect(|loaded| room -= loaded.1.len()));
         }
         Done::Loaded { answers, origin: self.store.values().files().origin(), values }
     }

@@ -71,7 +71,8 @@ pub(super) fn is_on_disk(state: &State, caller: &Caller, after: Index) -> bool {
 impl PageEnds {
     /// Takes note of an applied entry of this size.
     pub(super) fn on_applied(&mut self, state: &State, entry: LogSize) {
-        let (size, limits) = (self.since_last + entry, &state.config.limits);
+        let size = self.since_last + entry;
+        let limits = &state.config.limits;
         self.since_last = size;
         if size.entries >= limits.list_keys_max as u64 || size.bytes >= limits.list_bytes_max {
             self.end_page(state);
@@ -95,7 +96,8 @@ impl PageEnds {
     /// Asks for the part of a page that [is on disk](is_on_disk). Returns `None` if the reader must
     /// try again, because another page is in the way or the entries are not durable yet.
     pub(super) fn begin_fetch(&mut self, state: &State, reader: PageReader) -> Option<Fetch> {
-        let (log, limits) = (state.raft.log(), &state.config.limits);
+        let log = state.raft.log();
+        let limits = &state.config.limits;
         let last = self.end(state, reader.after).index.min(log.base().index);
         if self.fetching.is_some() || self.fetched.is_some() || last > log.durable() {
             return None;
@@ -151,7 +153,8 @@ impl PageEnds {
         else {
             return Ok(None);
         };
-        let (end, reached) = (self.end(state, after), Index(after.0 + entries.len() as u64));
+        let end = self.end(state, after);
+        let reached = Index(after.0 + entries.len() as u64);
         let missing = end.index.0.saturating_sub(reached.0) as usize;
         entries.extend(log.slice(reached.next(), missing, usize::MAX));
         if after.0 + entries.len() as u64 != end.index.0 {
@@ -175,7 +178,8 @@ impl PageEnds {
         if state.raft.inspect().is_loading() {
             return Err(Error::Incomplete.into());
         }
-        let (log, head) = (state.raft.log(), head(state));
+        let log = state.raft.log();
+        let head = head(state);
         let after = after.unwrap_or(head.index);
         let fetched = self.fetched.as_ref().filter(|page| page.after == after);
         let segment = self.segment(state, after, fetched)?;

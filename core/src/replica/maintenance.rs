@@ -66,7 +66,8 @@ impl Maintenance {
     /// Whether a node with watches should now ask its leader to announce commits at once. Their
     /// events would otherwise wait for the next heartbeat.
     pub(super) fn poll_subscription(&mut self, state: &State) -> bool {
-        let (term, now) = (state.raft.term(), state.now);
+        let term = state.raft.term();
+        let now = state.now;
         let is_fresh = |(of, at): (Term, Instant)| of == term && now - at < SUBSCRIBE_INTERVAL;
         let is_due = !self.subscribed.is_some_and(is_fresh) && state.remote_leader().is_some();
         if is_due {

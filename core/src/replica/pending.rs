@@ -180,10 +180,11 @@ impl Pending {
     /// The earliest deadline of any pending request.
     pub(super) fn deadline(&self) -> Instant {
         let counts = self.counts.iter().map(|count| count.deadline).min();
-        let forwarded = self.forwarded.front().map(|(_, it)| it.deadline.max(self.transfer_until));
+        let forwarded =
+            self.forwarded.front().map(|(_, forward)| forward.deadline.max(self.transfer_until));
         let transfers = self.transfers.iter().map(|transfer| transfer.deadline).min();
         let reads = self.reads.front().map(|(_, read)| read.deadline);
-        let confirmed = self.confirmed_forwards.front().map(|it| it.forward.deadline);
+        let confirmed = self.confirmed_forwards.front().map(|confirmed| confirmed.forward.deadline);
         [counts, forwarded, confirmed, transfers, reads]
             .into_iter()
             .flatten()
@@ -278,7 +279,9 @@ impl Pending {
         let Role::Leader(leader) = state.raft.role() else { return finished };
         for mut count in self.take_counts() {
             let contact_timeout = state.config.timing.heartbeat_interval * 3;
-            let (mut replicas, mut voters, mut missing) = (0, 0, false);
+            let mut replicas = 0;
+            let mut voters = 0;
+            let mut missing = false;
             for voter in state.raft.configuration().all_voters() {
                 let progress = leader.followers.get(&voter);
                 let on_disk = match progress {
@@ -334,7 +337,8 @@ impl Pending {
 
     /// Removes the reads whose clients have gone.
     pub(super) fn take_released_reads(&mut self) -> Vec<Ticket> {
-        let (released, mut taken) = (std::mem::take(&mut self.released), Vec::new());
+        let released = std::mem::take(&mut self.released);
+        let mut taken = Vec::new();
         if !released.is_empty() {
             self.reads.retain(|read| match read.origin {
                 Origin::Client(ticket, _) if released.contains(&ticket) => {
@@ -445,7 +449,7 @@ impl Pending {
 
     /// Whether the oldest confirmed write is applied once `applied` is.
     pub(super) fn has_confirmed_forward(&self, applied: Index) -> bool {
-        self.confirmed_forwards.front().is_some_and(|it| it.applied.index <= applied)
+        self.confirmed_forwards.front().is_some_and(|confirmed| confirmed.applied.index <= applied)
     }
 
     /// Removes the oldest confirmed write, if `should_take` accepts it.
@@ -453,7 +457,8 @@ impl Pending {
         &mut self,
         should_take: impl FnOnce(&PendingForward) -> bool,
     ) -> Option<ConfirmedForward> {
-        let taken = self.confirmed_forwards.pop_front_if(|it| should_take(&it.forward));
+        let taken =
+            self.confirmed_forwards.pop_front_if(|confirmed| should_take(&confirmed.forward));
         taken.inspect(|confirmed| self.window.remove(confirmed.forward.slot))
     }
 
@@ -471,9 +476,9 @@ impl Pending {
         leader: Option<(NodeId, Term)>,
         now: Instant,
     ) -> Vec<Ticket> {
-        let is_expired = |it: &&PendingForward| {
-            it.deadline.max(self.transfer_until) <= now || Some(it.leader) != leader
+        let is_expired = |forward: &&PendingForward| {
+            forward.deadline.max(self.transfer_until) <= now || Some(forward.leader) != leader
         };
-        self.forwarded.values().take_while(is_expired).map(|it| it.ticket).collect()
+        self.forwarded.values().take_while(is_expired).map(|forward| forward.ticket).collect()
     }
 }

@@ -24,7 +24,8 @@ impl Publisher {
     /// The profile to pass to the leader now, if any.
     pub(super) fn poll(&mut self, state: &State) -> Option<Profile> {
         let State { config, raft, now, .. } = state;
-        let (configuration, commit) = (raft.configuration(), raft.commit_index());
+        let configuration = raft.configuration();
+        let commit = raft.commit_index();
         // A commit may have ended the change that made the leader ignore the last attempt.
         let is_due = (commit != self.attempted.0 || *now >= self.attempted.1)
             && !configuration.has_profile(config.id, &self.profile)

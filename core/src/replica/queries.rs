@@ -125,7 +125,7 @@ impl Queries {
     /// The next query for a free slot. The last slot is kept for a tenant without a job.
     fn next_job(&mut self, slots: usize) -> Option<Ticket> {
         let free = slots.checked_sub(self.jobs.len()).filter(|free| *free > 0)?;
-        let is_idle = |flow: &Flow| self.jobs.values().all(|it| it.tenant != flow.tenant);
+        let is_idle = |flow: &Flow| self.jobs.values().all(|job| job.tenant != flow.tenant);
         let (ticket, _) = self.awaiting_job.heads().find(|(_, flow)| free > 1 || is_idle(flow))?;
         self.jobs.insert(ticket, self.awaiting_job.serve(ticket)?);
         Some(ticket)
@@ -155,7 +155,9 @@ impl Queries {
                 let run = |budget: &mut WorkBudget| {
                     query.run(&state.store, source.undo, &state.config.limits, budget)
                 };
-                return Some(WorkBudget::unlimited(run).and_then(|it| it.reply.ok_or(OVERLOADED)));
+                return Some(
+                    WorkBudget::unlimited(run).and_then(|step| step.reply.ok_or(OVERLOADED)),
+                );
             }
             _ => self.run_inline(source, work, &deferred),
         };
@@ -177,7 +179,8 @@ impl Queries {
         let Some(Deferred { query, flow, .. }) = self.by_ticket.get(&ticket) else {
             return;
         };
-        let (shape, work_max) = (query.shape(), state.config.limits.inline_work_max);
+        let shape = query.shape();
+        let work_max = state.config.limits.inline_work_max;
         let cost = if shape.scans + shape.ranges > 0 { work_max } else { shape.elements };
         self.awaiting_loop.push(ticket, *flow, cost, ());
     }
@@ -189,7 +192,8 @@ impl Queries {
         deferred: &Deferred,
     ) -> Result<Built, ReadError> {
         let Source { state, page_ends, state_checks, undo } = source;
-        let (before, limits) = (work.0, &state.config.limits);
+        let before = work.0;
+        let limits = &state.config.limits;
         let result = work.run(limits, |budget| match &deferred.query {
             Query::Read(caller, Read::Log { after }) => {
                 page_ends.read(state, caller, *after, state_checks.confirmed(), budget)
@@ -208,8 +212,8 @@ impl Queries {
             Err(ReadError::Cold) => self.await_load(ticket),
             Err(ReadError::CorruptValue(_)) => {
                 // A write has been executed, and its retry at another node gets the result.
-                let error = |it: Query| {
-                    if it.is_of_write() { Error::OutcomeUnknown } else { Error::CorruptValue }
+                let error = |query: Query| {
+                    if query.is_of_write() { Error::OutcomeUnknown } else { Error::CorruptValue }
                 };
                 return self.remove(ticket).map(|query| Err(error(query)));
             }
@@ -248,7 +252,8 @@ impl Queries {
         accounts: &mut dyn Accounts,
     ) -> Vec<(Ticket, Response)> {
         // Applying has had its own budget, so neither starves the other.
-        let (mut work, mut responses) = (Work::default(), Vec::new());
+        let mut work = Work::default();
+        let mut responses = Vec::new();
         while !work.is_exhausted(&source.state.config.limits)
             && let Some((ticket, ())) = self.awaiting_loop.pop()
         {
@@ -283,7 +288,8 @@ impl Queries {
     }
 
     fn next_load(&mut self) -> Vec<(Ticket, Query)> {
-        let (mut queries, mut elements) = (Vec::new(), 0);
+        let mut queries = Vec::new();
+        let mut elements = 0;
         while elements < LOAD_ELEMENTS_MAX
             && let Some((ticket, ())) = self.awaiting_load.pop()
         {
@@ -304,7 +310,8 @@ impl Queries {
     ) -> Option<Reply> {
         let deferred = self.by_ticket.get_mut(&ticket)?;
         let Built { reply, bytes, items } = built;
-        let (holder, flow) = (Holder::Reply(ticket), deferred.flow);
+        let holder = Holder::Reply(ticket);
+        let flow = deferred.flow;
         deferred.reserved = Reserved { items, bytes };
         if bytes > state.config.limits.small_reply_bytes_max
             && !accounts.reserve(Demand { holder, flow, bytes, revision_bytes: 0, may_wait: true })

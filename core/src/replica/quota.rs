@@ -134,7 +134,8 @@ impl Quotas {
         let may_differ = state.raft.inspect().is_loading() && !self.reports.is_empty();
         let quota = (may_differ || self.own_quota != state.store.quota()).then_some(self.own_quota);
         let reports = [disk.map(QuotaMessage::Disk), quota.map(QuotaMessage::Quota)];
-        let (term, now) = (state.raft.term(), state.now);
+        let term = state.raft.term();
+        let now = state.now;
         let is_due = reports != [None; 2]
             && state.remote_leader().is_some()
             && self.sent.is_none_or(|(of, at)| of != term || now - at >= REPORT_INTERVAL);

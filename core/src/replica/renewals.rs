@@ -60,14 +60,15 @@ mod tests {
         let answer = |millis: &u64| {
             let checked =
                 renewals.check(reply.clone(), Duration::from_millis(*millis), &mut was_late);
-            checked.and_then(Renewed::try_from).ok().map(|it| it.remaining)
+            checked.and_then(Renewed::try_from).ok().map(|renewed| renewed.remaining)
         };
         millis.iter().map(answer).collect()
     }
 
     #[test]
     fn late_renewal_is_repeated_unless_all_are_late() {
-        let (renewals, left) = (&mut Renewals::default(), |seconds| Some(vec![seconds, 0]));
+        let renewals = &mut Renewals::default();
+        let left = |seconds| Some(vec![seconds, 0]);
         assert_eq!(call(renewals, &[999]), [left(10)]);
         assert_eq!(call(renewals, &[2_000, 5]), [None, left(10)]);
         assert_eq!(call(renewals, &[2_000, 2_000]), [None, left(8)]);

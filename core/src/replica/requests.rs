@@ -136,7 +136,7 @@ impl Replica {
         #[cfg(injected_bugs)]
         if self.state.raft.inspect().has_committed_by_counting()
             && let Request::Write { session: Some(session), write, .. } = &request
-            && write.as_key_write().is_some_and(|it| it.value.is_some())
+            && write.as_key_write().is_some_and(|key_write| key_write.value.is_some())
             && let Some((index, outcome)) = self.state.store.cached_outcome(session, &caller, write)
         {
             let applied = crate::request::Applied { index, outcome, replicas: None };
@@ -293,7 +293,8 @@ impl Replica {
             && self.availability() != Availability::Unavailable;
         let available =
             if can_serve { Ok(()) } else { Err(self.tracker.unavailable_error(&self.state)) };
-        let (limits, out) = (&self.state.config.limits, &mut self.effects.watch);
+        let limits = &self.state.config.limits;
+        let out = &mut self.effects.watch;
         self.watchers.on_request(
             (stream, flow, caller),
             request,

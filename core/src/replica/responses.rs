@@ -23,9 +23,10 @@ impl Replica {
         for count in 0.. {
             if count % Store::PREFETCH_BATCH == 0 {
                 let batch = ready.as_slice().iter().take(Store::PREFETCH_BATCH);
-                self.state
-                    .store
-                    .prefetch(&self.state.config.limits, batch.filter_map(|(_, it)| it.key()));
+                self.state.store.prefetch(
+                    &self.state.config.limits,
+                    batch.filter_map(|(_, command)| command.key()),
+                );
             }
             let Some((origin, read)) = ready.next() else { break };
             self.serve_read(origin, read);
@@ -168,12 +169,13 @@ impl Replica {
     /// none of the missing history is reported as successful, and any other as unknown.
     pub(super) fn complete_forwards(&mut self) {
         let has_state = !self.state.raft.inspect().is_loading();
-        let (is_blocked, now) =
-            (has_state && self.tracker.is_apply_blocked(&self.state), self.state.now);
+        let is_blocked = has_state && self.tracker.is_apply_blocked(&self.state);
+        let now = self.state.now;
         while !self.work.is_exhausted(&self.state.config.limits) {
             let is_applied =
                 has_state && self.pending.has_confirmed_forward(self.state.applied.index);
-            let is_due = |it: &PendingForward| is_applied || is_blocked || it.deadline <= now;
+            let is_due =
+                |forward: &PendingForward| is_applied || is_blocked || forward.deadline <= now;
             let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
             let PendingForward { ticket, flow, write, .. } = confirmed.forward;
             if is_applied || is_blocked {

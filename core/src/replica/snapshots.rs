@@ -85,8 +85,8 @@ impl Replica {
         let Snapshots { unapplied, counted, is_installing, is_holding, .. } = &mut self.snapshots;
         let new =
             self.state.applied.index.max(*counted).next().0..=self.state.raft.commit_index().0;
-        *unapplied =
-            *unapplied + LogSize::of(new.filter_map(|it| self.state.raft.log().entry(Index(it))));
+        *unapplied = *unapplied
+            + LogSize::of(new.filter_map(|index| self.state.raft.log().entry(Index(index))));
         *counted = self.state.raft.commit_index();
         let is_behind = unapplied.memory() > self.state.config.limits.log_bytes_max;
         let must_hold = is_behind || *is_installing;
@@ -175,12 +175,15 @@ impl Replica {
     /// Passes a message to Raft, and verifies the chunk in it, if any. After the last chunk, the
     /// snapshot has replaced the log.
     pub(super) fn on_raft_message(&mut self, envelope: raft::Envelope) {
-        let (raft, incoming) = (&mut self.state.raft, &mut self.snapshots.incoming);
+        let raft = &mut self.state.raft;
+        let incoming = &mut self.snapshots.incoming;
         let mut is_installed = false;
         raft.step_verifying(self.state.now, raft::Input::Message(envelope), |chunk| {
             let partial = incoming.take().filter(|_| chunk.offset > 0);
             let decoder = incoming.insert(partial.unwrap_or_else(Decoder::verifying));
-            let is_complete = |it: Decoder| it.finish().is_ok_and(|it| it.meta == chunk.meta);
+            let is_complete = |decoder: Decoder| {
+                decoder.finish().is_ok_and(|snapshot| snapshot.meta == chunk.meta)
+            };
             let is_valid = decoder.push(&chunk.data).is_ok()
                 && (!chunk.done || is_complete(std::mem::take(decoder)));
             is_installed = is_valid && chunk.done;

@@ -197,8 +197,9 @@ impl StateChecks {
     /// check out if it has passed that entry, or is still hashing for an earlier check.
     pub(super) fn hash_if_at_target(&mut self, state: &State) -> Option<Job> {
         let applied = state.applied.index;
-        let reached =
-            self.target.take_if(|it| it.index <= applied && !state.raft.inspect().is_loading())?;
+        let reached = self
+            .target
+            .take_if(|target| target.index <= applied && !state.raft.inspect().is_loading())?;
         (reached.index == applied && self.hashing.is_none()).then(|| {
             self.hashing = Some(reached);
             self.round += 1;
@@ -224,9 +225,10 @@ impl StateChecks {
         actions: &mut Vec<Action>,
     ) {
         let index = check.index;
-        let (id, configuration) = (state.config.id, state.raft.configuration());
+        let id = state.config.id;
+        let configuration = state.raft.configuration();
         let reports = &mut self.reports;
-        reports.retain(|node, it| configuration.incarnation_of(*node) == it.incarnation);
+        reports.retain(|node, report| configuration.incarnation_of(*node) == report.incarnation);
         if configuration.incarnation_of(node) != incarnation {
             return;
         }
@@ -239,7 +241,9 @@ impl StateChecks {
                 actions.push(Action::Report(Event::StateDiffers { node: *node, index }));
             }
         }
-        let hash_of = |node| reports.get(&node).filter(|it| it.check == check).map(|it| it.hash);
+        let hash_of = |node| {
+            reports.get(&node).filter(|report| report.check == check).map(|report| report.hash)
+        };
         let hashes = || reports.keys().filter_map(|node| hash_of(*node));
         let agreed =
             hashes().find(|hash| configuration.has_quorum(|node| hash_of(node) == Some(*hash)));

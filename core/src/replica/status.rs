@@ -122,7 +122,8 @@ impl Replica {
     /// the state is being loaded. A driver that keeps it calls [`Replica::clone_for_backup`]
     /// instead.
     pub fn clone_state(&self) -> Option<Snapshot> {
-        let (time, configuration) = (self.state.applied_time(), self.state.raft.configuration());
+        let time = self.state.applied_time();
+        let configuration = self.state.raft.configuration();
         let meta =
             SnapshotMeta { last: self.state.applied, time, configuration: configuration.clone() };
         (!self.state.raft.inspect().is_loading())

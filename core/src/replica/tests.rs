@@ -19,7 +19,8 @@ use std::time::Duration;
 /// The only voter, with `commands` in its log. It has applied as many of the first `commit` as it
 /// can.
 pub(super) fn restored(commands: Vec<Vec<u8>>, commit: u64) -> Replica {
-    let (id, incarnation) = (NodeId(1), Incarnation(1));
+    let id = NodeId(1);
+    let incarnation = Incarnation(1);
     let members = vec![Member { id, address: "a:1".to_owned(), incarnation }];
     let limits = Limits { list_keys_max: 2, ..Limits::default() };
     let config = Config { limits, ..Config::new(id, incarnation, members, 1) };
@@ -44,7 +45,9 @@ pub(super) fn encode(write: Write) -> Vec<u8> {
 }
 
 fn submit(replica: &mut Replica, request: impl Into<Request>) {
-    let (flow, caller, request) = (Flow::default(), Caller::Anonymous, request.into());
+    let flow = Flow::default();
+    let caller = Caller::Anonymous;
+    let request = request.into();
     replica.step(replica.state.now, Input::Client { ticket: Ticket(1), flow, caller, request });
 }
 
@@ -53,7 +56,7 @@ fn run(replica: &mut Replica, is_done: impl Fn(&Replica) -> bool) -> Option<Resp
     let mut response = None;
     while !is_done(replica) {
         let Effects { write, mut reply, .. } = replica.effects();
-        response = reply.pop().map(|(_, it)| it).or(response);
+        response = reply.pop().map(|(_, latest)| latest).or(response);
         let Some(write) = write else { break };
         replica.step(replica.state.now, Input::Persisted(write.seq));
     }
@@ -64,7 +67,7 @@ fn run(replica: &mut Replica, is_done: impl Fn(&Replica) -> bool) -> Option<Resp
 fn elected(commands: Vec<Vec<u8>>) -> Replica {
     let mut replica = restored(commands, 0);
     replica.step(replica.deadline(), Input::Wake);
-    run(&mut replica, |it| it.state.raft.leader().is_some());
+    run(&mut replica, |replica| replica.state.raft.leader().is_some());
     replica
 }
 
@@ -141,7 +144,7 @@ fn queued_write_is_refused_although_the_node_wakes_after_its_deadline() {
     replica
         .step(replica.state.now + replica.state.config.timing.request_timeout * 3 / 4, Input::Wake);
     let replies = replica.effects().reply;
-    assert!(replies.iter().any(|(_, it)| matches!(it, Err(Error::Overloaded { .. }))));
+    assert!(replies.iter().any(|(_, reply)| matches!(reply, Err(Error::Overloaded { .. }))));
 }
 
 /// In seed 20027975, six clients retried their deletes as fast as a slow link committed them.

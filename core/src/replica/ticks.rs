@@ -56,7 +56,8 @@ impl Ticks {
 
     /// The tick or the renewal of all leases that a leader should propose now, if any.
     pub(super) fn poll(&mut self, state: &State, leaderless_for: Duration) -> Option<Write> {
-        let (now, term) = (state.now, state.raft.term());
+        let now = state.now;
+        let term = state.raft.term();
         let is_current = state.applied.term == term && state.applied > self.restored;
         self.suspects_outage |= leaderless_for > OUTAGE;
         let Self { suspects_outage, schedule, .. } = self;

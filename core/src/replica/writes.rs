@@ -94,13 +94,16 @@ impl Waiting {
         command: Command,
         count_replicas: bool,
     ) -> Self {
-        let (flow, can_put) = (origin.flow(), command.write.can_put());
+        let flow = origin.flow();
+        let can_put = command.write.can_put();
         let is_renewal = command.write.is_renewal();
         let lane = flow.tenant << 2 | u64::from(can_put) << 1 | u64::from(is_renewal);
         let cost = cost_of(state, &command.write);
         let slot = Slot { lane, cost: cost.min(state.config.limits.write_window_bytes) };
         let (put_bytes, duration) = turnover_of(state, &command.write);
-        let (turn_cost, since, term) = (cost.max(put_bytes), state.now, state.raft.term());
+        let turn_cost = cost.max(put_bytes);
+        let since = state.now;
+        let term = state.raft.term();
         let reason = Wait::Window;
         Self {
             origin,
@@ -307,7 +310,8 @@ fn cost_of(state: &State, write: &Write) -> usize {
 fn turnover_of(state: &State, write: &Write) -> (usize, Duration) {
     let Write::Txn(txn) = write else { return (0, Duration::ZERO) };
     let share = |(bytes, room): (u64, u64)| {
-        let (room, turnover) = (room.max(state.config.limits.paced_bytes_min), micros(TURNOVER));
+        let room = room.max(state.config.limits.paced_bytes_min);
+        let turnover = micros(TURNOVER);
         let bytes = bytes.min(room);
         (bytes as usize, Duration::from_micros(turnover.saturating_mul(bytes) / room))
     };

@@ -27,7 +27,9 @@ impl Store {
     }
 
     pub(super) fn raise(&mut self, alarm: Alarm) -> Result<(), Failure> {
-        if self.alarms().filter(|it| it.kind == alarm.kind && *it != alarm).count() >= ALARMS_MAX {
+        if self.alarms().filter(|raised| raised.kind == alarm.kind && *raised != alarm).count()
+            >= ALARMS_MAX
+        {
             return Err(Failure::Alarm(alarm.kind));
         }
         self.alarms.insert(alarm);

@@ -125,7 +125,8 @@ impl Auth {
 
     fn edit(&mut self, change: &AuthChange) -> Result<(), AuthError> {
         let ensure = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
-        let (is_enabled, password_revision) = (self.is_enabled(), self.revision());
+        let is_enabled = self.is_enabled();
+        let password_revision = self.revision();
         let is_protected = |name: &str| is_enabled && name == ROOT;
         match change {
             AuthChange::Enable { .. } => unreachable!("handled by apply"),
@@ -138,7 +139,8 @@ impl Auth {
             }
             AuthChange::AddUser { user, password_hash } => {
                 ensure(!user.is_empty(), AuthError::EmptyUserName)?;
-                let (password_hash, roles) = (password_hash.clone(), BTreeSet::new());
+                let password_hash = password_hash.clone();
+                let roles = BTreeSet::new();
                 let added = User { password_hash, password_revision, roles };
                 let replaced = Arc::make_mut(&mut self.users).insert(user.clone(), added);
                 ensure(replaced.is_none(), AuthError::UserExists)?;
@@ -203,7 +205,8 @@ impl Auth {
             name.len() + grants + user.password_hash.as_ref().map_or(0, |hash| hash.expose().len())
         });
         let roles = self.roles.iter().map(|(name, role)| {
-            let permissions = role.permissions().iter().map(|it| ITEM_BYTES + it.keys.size());
+            let permissions =
+                role.permissions().iter().map(|permission| ITEM_BYTES + permission.keys.size());
             name.len() + permissions.sum::<usize>()
         });
         users.chain(roles).map(|bytes| ITEM_BYTES + bytes).sum()

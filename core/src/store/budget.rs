@@ -175,7 +175,9 @@ impl WorkBudget {
 
     /// How many cold values were read, and the units of work that this was like.
     pub(crate) fn cold_reads(&self) -> (u64, usize) {
-        self.reader.as_ref().map_or((0, 0), |it| (it.values, it.block_bytes / BYTES_PER_UNIT))
+        self.reader
+            .as_ref()
+            .map_or((0, 0), |reader| (reader.values, reader.block_bytes / BYTES_PER_UNIT))
     }
 
     /// The number of items that were measured.

@@ -105,8 +105,9 @@ impl Store {
 
     /// Fails if the store is full, or would be with the history that a grant cannot evict.
     pub(super) fn check_space_for_lease(&self) -> Result<(), Failure> {
-        let is_reached = |it: &Bound| {
-            self.footprint().used_of(it.limit) + self.unevictable_bytes(it.bytes) >= it.bytes
+        let is_reached = |bound: &Bound| {
+            self.footprint().used_of(bound.limit) + self.unevictable_bytes(bound.bytes)
+                >= bound.bytes
         };
         self.bounds().find(is_reached).map_or(Ok(()), |bound| Err(bound.exceeded()))
     }
@@ -123,7 +124,7 @@ impl Store {
         let taken = if has_put { 0 } else { self.unevictable_bytes(bound.bytes) };
         let room = self.room(bound).and_then(|room| room.checked_sub(taken));
         let size = |put: &Put| {
-            key_bytes(bound.limit, put.key.len(), put.value.as_ref().map_or(0, |it| it.len()))
+            key_bytes(bound.limit, put.key.len(), put.value.as_ref().map_or(0, |value| value.len()))
         };
         // Most writes fit even if they replace nothing, which saves the lookups.
         let most = |op: &Op| match op {

@@ -42,7 +42,7 @@ impl Store {
         } else if revision <= undo.oldest.0 {
             Ok(undo.oldest.1)
         } else {
-            Ok(undo.first_where(|it, _| it >= revision, budget)?.unwrap_or_default().1)
+            Ok(undo.first_where(|recorded, _| recorded >= revision, budget)?.unwrap_or_default().1)
         }
     }
 
@@ -60,9 +60,9 @@ impl Store {
             }
             Moment::Revision(at) => Some(at.max(Revision(1))).filter(|at| *at >= oldest),
             Moment::Time(time) if time < oldest_time => None,
-            Moment::Time(time) if time < self.time_of(undo.boundary) => {
-                undo.first_where(|_, it| it > time, budget)?.map(|(later, _)| later.prev())
-            }
+            Moment::Time(time) if time < self.time_of(undo.boundary) => undo
+                .first_where(|_, recorded| recorded > time, budget)?
+                .map(|(later, _)| later.prev()),
             Moment::Time(time) => {
                 let is_last = |revision: Revision| self.time_of(revision.next()) > time;
                 Some(self.first_revision(undo.boundary.max(Revision(1)), is_last))
@@ -127,7 +127,9 @@ impl Store {
         let since_time = self.time_in(undo, since, budget)?;
         let replaced_at = self.time_in(undo, since.next(), budget)?;
 
-        let (mut changes, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let mut changes = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
         let mut add = |new: &Version, previous: Option<&Version>, budget: &mut WorkBudget| {
             let previous = previous.filter(|old| query.previous && old.is_live());
             let size = new.item_size() + previous.map_or(0, Version::item_size) + new.stamp.size();
@@ -135,7 +137,8 @@ impl Store {
             let fits =
                 count == 1 || (count <= limits.list_keys_max && bytes <= limits.list_bytes_max);
             if fits && budget.keeps(size) {
-                let (values, stamp) = (&self.values, new.stamp.clone());
+                let values = &self.values;
+                let stamp = new.stamp.clone();
                 let previous = previous.map(|old| budget.item(values, old)).transpose()?;
                 changes.push(StampedChange { item: budget.item(values, new)?, previous, stamp });
             }
@@ -178,10 +181,11 @@ mod tests {
         let mut store = store.restored(100, Incarnation(1)).unwrap();
         put(&mut store, minute(4));
         let found = [1, 3, 5, 9].map(|at| {
-            let (moment, limits) = (Moment::Time(minute(at)), Limits::default());
+            let moment = Moment::Time(minute(at));
+            let limits = Limits::default();
             let query = ChangeQuery::resolving(&KeyRange::Key("k".into()), moment);
-            let page = WorkBudget::unlimited(|it| {
-                store.changes(UndoSource::default(), &query, &limits, it)
+            let page = WorkBudget::unlimited(|budget| {
+                store.changes(UndoSource::default(), &query, &limits, budget)
             });
             moment.exact(&page.unwrap(), minute(6)).ok()
         });

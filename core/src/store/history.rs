@@ -67,7 +67,8 @@ impl Store {
     }
 
     fn evict_for(&mut self, bound @ Bound { limit, .. }: Bound) {
-        let (room, compacted) = (self.history_room(bound), self.compact_revision());
+        let room = self.history_room(bound);
+        let compacted = self.compact_revision();
         if self.footprint().history_of(limit) <= room
             || self.footprint().history_from(limit, compacted) <= room
         {
@@ -96,7 +97,7 @@ impl Store {
         };
         self.bounds()
             .map(with_backlog)
-            .filter(|it| self.footprint().history_of(it.limit) > it.bytes)
+            .filter(|bound| self.footprint().history_of(bound.limit) > bound.bytes)
     }
 
     /// Whether a quarter of the backlog is in use. The rest is for the writes in flight.
@@ -106,7 +107,8 @@ impl Store {
 
     /// If the backlog is exceeded, the oldest revision that may stay in memory.
     pub(crate) fn oldest_affordable(&self, limits: &Limits) -> Option<Revision> {
-        let oldest = |it: Bound| self.oldest_within_bytes(it.limit, self.mvcc.floor(), it.bytes);
+        let oldest =
+            |bound: Bound| self.oldest_within_bytes(bound.limit, self.mvcc.floor(), bound.bytes);
         self.exceeded_backlogs(limits, 1).map(oldest).max()
     }
 
@@ -118,7 +120,8 @@ impl Store {
         let Retention { age, bytes, revisions, age_min } = limits.history_retention;
         let is_kept = |revision, tenths: u64| {
             let exceeds = |value, limit: u64| value > limit.saturating_add(limit / 10 * tenths);
-            let (since, size) = (self.age(revision, now), self.mvcc.history_bytes_from(revision));
+            let since = self.age(revision, now);
+            let size = self.mvcc.history_bytes_from(revision);
             let is_excess = age.is_some_and(|age| exceeds(since, micros(age)))
                 || bytes.is_some_and(|bytes| exceeds(size, bytes))
                 || revisions.is_some_and(|count| exceeds(self.revision().0 - revision.0, count));
@@ -146,7 +149,8 @@ impl Store {
         from: Revision,
         holds: impl Fn(Revision) -> bool,
     ) -> Revision {
-        let (mut low, mut high) = (from, self.revision());
+        let mut low = from;
+        let mut high = self.revision();
         while low < high {
             let middle = Revision(low.0.midpoint(high.0));
             (low, high) = if holds(middle) { (low, middle) } else { (middle.next(), high) };

@@ -132,7 +132,7 @@ impl Mvcc {
 
     /// The part of [`Mvcc::history_bytes_from`] that is large values.
     pub(crate) fn history_large_bytes_from(&self, revision: Revision) -> u64 {
-        self.first_change_after(revision).map_or(0, |it| self.large_total - it.large_before)
+        self.first_change_after(revision).map_or(0, |change| self.large_total - change.large_before)
     }
 
     /// All versions in memory, including garbage. Some appear more than once.
@@ -142,7 +142,7 @@ impl Mvcc {
             let new = (change.new.position.revision <= self.floor).then_some(&change.new);
             new.into_iter().chain(&change.previous)
         });
-        self.index.iter().map(|(_, newest)| newest).chain(history).map(|it| &**it)
+        self.index.iter().map(|(_, newest)| newest).chain(history).map(|version| &**version)
     }
 
     pub(crate) fn newest_bytes(&self) -> u64 {
@@ -153,7 +153,7 @@ impl Mvcc {
     /// The result does not depend on garbage collection, so it is the same on every replica.
     pub(crate) fn history_bytes_from(&self, revision: Revision) -> u64 {
         let next = self.first_change_after(revision);
-        self.newest_bytes + next.map_or(0, |it| self.freeable_total - it.freeable_before)
+        self.newest_bytes + next.map_or(0, |change| self.freeable_total - change.freeable_before)
     }
 
     /// When the revision after `revision` was proposed, if there is one.
@@ -230,7 +230,8 @@ impl Mvcc {
         previous: Option<Arc<Version>>,
         time: ClusterTime,
     ) -> Option<Arc<Version>> {
-        let (freeable_before, large_before) = (self.freeable_total, self.large_total);
+        let freeable_before = self.freeable_total;
+        let large_before = self.large_total;
         let change = Change { new, previous, time, freeable_before, large_before };
         if change.new.position.sub == 0 {
             self.freeable_total += std::mem::take(&mut self.newest_bytes);

@@ -23,8 +23,8 @@ impl Store {
     /// and the memory last.
     pub fn nearest_limit(&self) -> Limit {
         let quota = self.quota.map(|bytes| Bound { limit: Limit::Quota, bytes });
-        let share = |it: &Bound, other: &Bound| {
-            u128::from(self.footprint().used_of(it.limit)) * u128::from(other.bytes)
+        let share = |bound: &Bound, other: &Bound| {
+            u128::from(self.footprint().used_of(bound.limit)) * u128::from(other.bytes)
         };
         let nearest = self.bounds().chain(quota).max_by(|a, b| share(a, b).cmp(&share(b, a)));
         nearest.map_or(Limit::Disk, |bound| bound.limit)

@@ -60,7 +60,9 @@ impl Store {
     pub fn try_items(&self) -> impl Iterator<Item = Result<Item, CorruptFile>> {
         let versions = self.mvcc.index().iter().map(|(_, newest)| newest);
         let mut reader = ValueReader::default();
-        versions.filter(|newest| newest.is_live()).map(move |it| self.item_of(it, &mut reader))
+        versions
+            .filter(|newest| newest.is_live())
+            .map(move |newest| self.item_of(newest, &mut reader))
     }
 
     /// The item of `version`. Blocks if its value is cold.
@@ -82,7 +84,8 @@ impl Store {
         budget: &mut WorkBudget,
     ) -> Result<KeyHistory, ReadError> {
         let mut undo = undo.reader(self);
-        let (oldest, boundary) = (undo.oldest.0, undo.boundary);
+        let oldest = undo.oldest.0;
+        let boundary = undo.boundary;
         budget.spend_bytes(key.len())?;
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
         let mut stamps = Vec::new();
@@ -97,7 +100,8 @@ impl Store {
             next = self.mvcc.version_at(newest, at, budget)?;
         }
         let before = before.unwrap_or(Revision(u64::MAX));
-        let (mut end, mut has_room) = (before.min(boundary.next()), true);
+        let mut end = before.min(boundary.next());
+        let mut has_room = true;
         while let Some(version) = next.filter(|_| has_room) {
             budget.spend(1)?;
             let revision = version.position.revision;
@@ -110,7 +114,8 @@ impl Store {
         }
         let pause = if has_room { undo.versions(key, end, budget, add)? } else { None };
         let next = page.items.last().filter(|_| page.is_cut).map(|last| last.mod_revision);
-        let (next, compact_revision) = (next.or(pause), self.compact_revision());
+        let next = next.or(pause);
+        let compact_revision = self.compact_revision();
         Ok(KeyHistory { items: page.items, stamps, next, compact_revision, oldest })
     }
 
@@ -150,9 +155,10 @@ impl Store {
     ) -> Result<StoreHash, ReadError> {
         self.mvcc.check_readable(revision)?;
         let compact_revision = self.compact_revision();
-        let (mut hash, mut buffer) = (0, Vec::new());
+        let mut hash = 0;
+        let mut buffer = Vec::new();
         let mut add = |version: &Version, budget: &mut WorkBudget| {
-            let value = version.value.as_ref().map(|it| budget.read(&self.values, it));
+            let value = version.value.as_ref().map(|value| budget.read(&self.values, value));
             let Version { key, position, create_revision, version, lease, .. } = version;
             let fields = (key, value.transpose()?, position, create_revision, version, lease);
             buffer.clear();
@@ -165,7 +171,7 @@ impl Store {
         let first = Position::after(compact_revision);
         for (_, newest) in self.mvcc.index().iter() {
             if let Some(version) =
-                self.mvcc.version_at(newest, first, budget)?.filter(|it| it.is_live())
+                self.mvcc.version_at(newest, first, budget)?.filter(|version| version.is_live())
             {
                 add(version, budget)?;
             }

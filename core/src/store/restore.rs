@@ -31,7 +31,8 @@ impl Store {
     ///
     /// Returns `None` if the revision would come within a factor of two of its maximum.
     pub fn restored(mut self, bump: u64, parent: Incarnation) -> Option<Self> {
-        let revision = self.revision().0.checked_add(bump).filter(|it| *it <= REVISION_MAX / 2)?;
+        let revision =
+            self.revision().0.checked_add(bump).filter(|bumped| *bumped <= REVISION_MAX / 2)?;
         if bump > 0 {
             self.mvcc.skip_to(Revision(revision));
             // The new history need not inherit the mistake of a clock that was far ahead.
@@ -77,20 +78,24 @@ impl Store {
         let history = move |from| self.mvcc.history().iter_from(&from).map(|(_, change)| change);
         let base = || {
             let newest = self.mvcc.index().iter().map(|(_, newest)| newest);
-            let replaced = history(Position::after(compacted)).flat_map(|it| &it.previous);
-            newest.chain(replaced).filter(|it| it.is_live() && it.position.revision < compacted)
+            let replaced = history(Position::after(compacted)).flat_map(|change| &change.previous);
+            newest
+                .chain(replaced)
+                .filter(|version| version.is_live() && version.position.revision < compacted)
         };
         // The copy of the revision saves most comparisons a cache miss.
         let mut sorted: Vec<(Revision, &Version)> = Vec::with_capacity(base().count());
-        sorted.extend(base().map(|it| (it.position.revision, &**it)));
-        sorted.sort_unstable_by_key(|&(revision, it)| (revision, &it.position.sub, &it.key));
+        sorted.extend(base().map(|version| (version.position.revision, &**version)));
+        sorted.sort_unstable_by_key(|&(revision, version)| {
+            (revision, &version.position.sub, &version.key)
+        });
         let changes = history(Position::start_of(compacted)).map(|change| &*change.new);
         let mut reader = ValueReader::default();
         sorted
             .into_iter()
-            .map(|(_, it)| it)
+            .map(|(_, version)| version)
             .chain(changes)
-            .map(move |it| self.item_of(it, &mut reader))
+            .map(move |version| self.item_of(version, &mut reader))
     }
 
     /// The leases in the order of their IDs, each with its granted time to live in seconds.
@@ -112,7 +117,8 @@ impl Import {
     /// Starts a history that is complete after the revision `compacted`, which is 0 if there has
     /// been no compaction. Returns `None` if no store can reach that revision.
     pub fn new(compacted: Revision) -> Option<Self> {
-        let (store, next) = (Store::default(), Position::start_of(Revision(1)));
+        let store = Store::default();
+        let next = Position::start_of(Revision(1));
         (compacted.0 <= REVISION_MAX).then_some(Self { store, compacted, next })
     }
 
@@ -137,7 +143,8 @@ impl Import {
         }
         let position = self.next.max(Position::start_of(mod_revision));
         self.next = position.next();
-        let (key, value) = (Key::new(&key), value.map(Into::into));
+        let key = Key::new(&key);
+        let value = value.map(Into::into);
         let lease = lease.unwrap_or(LeaseId::NONE);
         let stamp = Stamp::default();
         let new =
@@ -182,8 +189,10 @@ mod tests {
     const LEASE: LeaseId = LeaseId(7);
 
     fn item(key: &str, create_revision: u64, mod_revision: u64, lease: Option<LeaseId>) -> Item {
-        let (create_revision, mod_revision) = (Revision(create_revision), Revision(mod_revision));
-        let (key, value) = (key.into(), Some("value".into()));
+        let create_revision = Revision(create_revision);
+        let mod_revision = Revision(mod_revision);
+        let key = key.into();
+        let value = Some("value".into());
         Item { key, value, create_revision, mod_revision, version: 3, lease }
     }
 

@@ -70,11 +70,12 @@ impl Stamps {
             return known.clone();
         }
         if self.known.len() >= KNOWN_MIN.max(2 * self.in_use) {
-            let is_used = |it: &&Arc<Author>| {
-                Arc::strong_count(it) > 1 || it.name().is_some_and(|it| Arc::strong_count(it) > 1)
+            let is_used = |author: &&Arc<Author>| {
+                Arc::strong_count(author) > 1
+                    || author.name().is_some_and(|name| Arc::strong_count(name) > 1)
             };
             self.known = Arc::new(self.known.iter().filter(is_used).cloned().collect());
-            self.known_bytes = self.known.iter().map(|it| it.heap_bytes()).sum();
+            self.known_bytes = self.known.iter().map(|author| author.heap_bytes()).sum();
             self.in_use = self.known.len();
         }
         self.known_bytes += author.heap_bytes();

@@ -139,7 +139,8 @@ impl Stored {
 impl Serialize for Stored {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let stamps = || self.0.versions().map(|version| &version.stamp);
-        let count = if stamps().all(|it| *it == Stamp::default()) { 0 } else { stamps().count() };
+        let count =
+            if stamps().all(|stamp| *stamp == Stamp::default()) { 0 } else { stamps().count() };
         let mut fields = serializer.serialize_tuple(1 + count)?;
         fields.serialize_element(&self.0)?;
         stamps().take(count).try_for_each(|stamp| fields.serialize_element(stamp))?;
@@ -192,13 +193,15 @@ impl Store {
         let is_base = move |version: &&Arc<Version>| {
             version.is_live() && version.position.revision < compacted
         };
-        let (index, history) = (self.mvcc.index(), self.mvcc.history());
+        let index = self.mvcc.index();
+        let history = self.mvcc.history();
 
         let capacity = self.capacity.filter(|_| *cursor == Cursor::Start);
         let capacity = capacity.map(|limits| (Cursor::Capacity, Some(Part::Capacity(limits))));
         let quota = self.quota.filter(|_| *cursor < Cursor::Quota);
-        let limits =
-            capacity.into_iter().chain(quota.map(|it| (Cursor::Quota, Some(Part::Quota(it)))));
+        let limits = capacity
+            .into_iter()
+            .chain(quota.map(|quota| (Cursor::Quota, Some(Part::Quota(quota)))));
 
         let has_purge = *cursor < Cursor::Purge && self.last_purge != Purge::default();
         let limits =
@@ -213,9 +216,11 @@ impl Store {
         let provenance = (*cursor < Cursor::Provenance && provenance != Provenance::default())
             .then_some((Cursor::Provenance, Some(Part::Provenance(provenance))));
 
-        let passed = self.alarms().take_while(|it| Cursor::Alarm(*it) <= *cursor).count();
-        let alarms =
-            self.alarms().skip(passed).map(|it| (Cursor::Alarm(it), Some(Part::Alarm(it))));
+        let passed = self.alarms().take_while(|alarm| Cursor::Alarm(*alarm) <= *cursor).count();
+        let alarms = self
+            .alarms()
+            .skip(passed)
+            .map(|alarm| (Cursor::Alarm(alarm), Some(Part::Alarm(alarm))));
         let keys = match cursor {
             Cursor::Key(last) => Some(index.iter_after(Some(last))),
             _ if cursor.precedes_keys() => Some(index.iter()),
@@ -234,7 +239,8 @@ impl Store {
         };
         let changes = changes.into_iter().flatten().map(move |(position, change)| {
             let replaced = change.previous.as_ref().filter(|_| position.revision > compacted);
-            let (new, base) = (change.new.clone(), replaced.filter(is_base).cloned());
+            let new = change.new.clone();
+            let base = replaced.filter(is_base).cloned();
             (Cursor::Change(*position), Some(Part::Change { new, time: change.time, base }))
         });
 
@@ -282,8 +288,8 @@ impl Store {
     /// consecutive values of `round` cover all. `round` does not affect the result for an intact
     /// store.
     pub fn state_hash(&self, round: u64) -> u32 {
-        let append = |it: &Version, block: &mut Vec<u8>| {
-            let value = it.value.as_ref().map(|value| {
+        let append = |version: &Version, block: &mut Vec<u8>| {
+            let value = version.value.as_ref().map(|value| {
                 let is_due = u64::from(value.checksum()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS;
                 let values = &self.values;
                 (
@@ -292,12 +298,20 @@ impl Store {
                 )
             });
             binary::append(
-                &(&it.key, value, it.position, it.create_revision, it.version, it.lease),
+                &(
+                    &version.key,
+                    value,
+                    version.position,
+                    version.create_revision,
+                    version.version,
+                    version.lease,
+                ),
                 block,
             );
-            binary::append(&it.stamp, block);
+            binary::append(&version.stamp, block);
         };
-        let (mut hash, mut block) = (0, binary::encode(&[], &self.header()));
+        let mut hash = 0;
+        let mut block = binary::encode(&[], &self.header());
         for part in self.parts() {
             match part {
                 Part::Key(version) => append(&version, &mut block),

@@ -43,7 +43,7 @@ impl Fixture {
         let show = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let items = range.items.iter();
         let items =
-            items.map(|it| format!("{}={}", show(&it.key), show(it.value.as_ref().unwrap())));
+            items.map(|item| format!("{}={}", show(&item.key), show(item.value.as_ref().unwrap())));
         Ok(items.collect::<Vec<_>>().join(" "))
     }
 
@@ -81,34 +81,34 @@ fn ops(success: impl Into<Vec<Op>>) -> Txn {
 
 #[test]
 fn every_retained_revision_is_readable_and_compaction_frees_the_rest() {
-    let mut it = Fixture::default();
-    it.txn(put("a", "1")).unwrap();
-    it.txn(ops([put("a", "2"), put("b", "1")])).unwrap();
-    it.txn(delete(key("a"))).unwrap();
-    it.txn(delete(key("a"))).unwrap();
-    it.txn(put("a", "3")).unwrap();
+    let mut fixture = Fixture::default();
+    fixture.txn(put("a", "1")).unwrap();
+    fixture.txn(ops([put("a", "2"), put("b", "1")])).unwrap();
+    fixture.txn(delete(key("a"))).unwrap();
+    fixture.txn(delete(key("a"))).unwrap();
+    fixture.txn(put("a", "3")).unwrap();
     let expected = ["", "a=1", "a=2 b=1", "b=1", "a=3 b=1"];
-    assert_eq!([1, 2, 3, 4, 5].map(|revision| it.at(revision).unwrap()), expected);
-    assert_eq!(it.at(6), Err(Error::FutureRevision { revision: Revision(5) }));
+    assert_eq!([1, 2, 3, 4, 5].map(|revision| fixture.at(revision).unwrap()), expected);
+    assert_eq!(fixture.at(6), Err(Error::FutureRevision { revision: Revision(5) }));
 
-    it.write(Write::Compact { revision: Revision(4) }).unwrap();
-    let before = it.store.clone();
-    it.collect_all();
-    assert_eq!(it.store, before, "garbage is not part of the logical state");
-    assert_eq!(it.at(3), Err(Error::Compacted { compact_revision: Revision(4) }));
-    assert_eq!([4, 5].map(|revision| it.at(revision).unwrap()), expected[3..]);
+    fixture.write(Write::Compact { revision: Revision(4) }).unwrap();
+    let before = fixture.store.clone();
+    fixture.collect_all();
+    assert_eq!(fixture.store, before, "garbage is not part of the logical state");
+    assert_eq!(fixture.at(3), Err(Error::Compacted { compact_revision: Revision(4) }));
+    assert_eq!([4, 5].map(|revision| fixture.at(revision).unwrap()), expected[3..]);
 
-    it.txn(delete(all())).unwrap();
-    it.write(Write::Compact { revision: Revision(6) }).unwrap();
-    it.collect_all();
-    assert!(it.store.mvcc.index().is_empty());
-    assert!(it.store.mvcc.history().iter().all(|(_, change)| change.previous.is_none()));
+    fixture.txn(delete(all())).unwrap();
+    fixture.write(Write::Compact { revision: Revision(6) }).unwrap();
+    fixture.collect_all();
+    assert!(fixture.store.mvcc.index().is_empty());
+    assert!(fixture.store.mvcc.history().iter().all(|(_, change)| change.previous.is_none()));
 }
 
 #[test]
 fn operations_see_earlier_operations_but_comparisons_do_not() {
-    let mut it = Fixture::default();
-    it.txn(ops([put("b", "1"), put("c", "1"), put("d", "1")])).unwrap();
+    let mut fixture = Fixture::default();
+    fixture.txn(ops([put("b", "1"), put("c", "1"), put("d", "1")])).unwrap();
     let count = || Op::Range(Range { count_only: true, ..Range::new(all()) });
     let is_absent =
         Compare { keys: key("a"), relation: Relation::Equal, target: Target::Version(0) };
@@ -132,18 +132,18 @@ fn operations_see_earlier_operations_but_comparisons_do_not() {
             other => panic!("{other:?}"),
         },
     };
-    let results: Vec<_> = it.txn(ops(txn)).unwrap().results.iter().map(summary).collect();
+    let results: Vec<_> = fixture.txn(ops(txn)).unwrap().results.iter().map(summary).collect();
     assert_eq!(results, [(2, 3), (3, 0), (3, 4), (3, 2), (3, 1), (3, 1)]);
 }
 
 #[test]
 fn a_failing_transaction_writes_nothing() {
-    let mut it = Fixture::default();
+    let mut fixture = Fixture::default();
     let leased = Put { lease: Some(LeaseId(9)), ..Put::new("b".into(), "1".into()) };
-    assert_eq!(it.txn(ops([put("a", "1"), Op::Put(leased)])), Err(Error::LeaseNotFound));
+    assert_eq!(fixture.txn(ops([put("a", "1"), Op::Put(leased)])), Err(Error::LeaseNotFound));
     let future = Op::Range(Range { revision: Some(Revision(2)), ..Range::new(all()) });
-    assert!(matches!(it.txn(ops([put("a", "1"), future])), Err(Error::FutureRevision { .. })));
-    assert_eq!((it.store.revision(), it.store.len()), (Revision(1), 0));
+    assert!(matches!(fixture.txn(ops([put("a", "1"), future])), Err(Error::FutureRevision { .. })));
+    assert_eq!((fixture.store.revision(), fixture.store.len()), (Revision(1), 0));
 }
 
 #[test]
@@ -184,34 +184,41 @@ fn the_deepest_valid_transaction_decodes_and_a_deeper_one_does_not() {
 
 #[test]
 fn a_lease_expires_after_its_time_to_live_and_a_long_gap_counts_as_one_second() {
-    let mut it = Fixture::default();
+    let mut fixture = Fixture::default();
     let id = LeaseId(7);
-    it.write(Write::Grant { id: Some(id), ttl: 3 }).unwrap();
+    fixture.write(Write::Grant { id: Some(id), ttl: 3 }).unwrap();
     let leased = |key: &str| Op::Put(Put { lease: Some(id), ..Put::new(key.into(), "".into()) });
-    it.txn(ops([leased("a"), leased("b"), leased("c")])).unwrap();
-    it.txn(put("b", "detached")).unwrap();
-    it.tick_after(900);
-    it.write(Write::KeepAlive { id }).unwrap();
-    [60_000, 1_000, 999].into_iter().for_each(|gap| it.tick_after(gap));
-    assert_eq!((it.store.len(), it.store.next_expiry()), (3, Some(ClusterTime(it.time.0 + 1_000))));
-    it.tick_after(1);
-    assert_eq!((it.at(4).unwrap().as_str(), it.store.next_expiry()), ("b=detached", None));
-    assert_eq!(it.write(Write::KeepAlive { id }), Err(Error::LeaseNotFound));
+    fixture.txn(ops([leased("a"), leased("b"), leased("c")])).unwrap();
+    fixture.txn(put("b", "detached")).unwrap();
+    fixture.tick_after(900);
+    fixture.write(Write::KeepAlive { id }).unwrap();
+    [60_000, 1_000, 999].into_iter().for_each(|gap| fixture.tick_after(gap));
+    assert_eq!(
+        (fixture.store.len(), fixture.store.next_expiry()),
+        (3, Some(ClusterTime(fixture.time.0 + 1_000)))
+    );
+    fixture.tick_after(1);
+    assert_eq!(
+        (fixture.at(4).unwrap().as_str(), fixture.store.next_expiry()),
+        ("b=detached", None)
+    );
+    assert_eq!(fixture.write(Write::KeepAlive { id }), Err(Error::LeaseNotFound));
 }
 
 #[test]
 fn history_is_compacted_by_age_and_by_size() {
-    let mut it = Fixture::default();
+    let mut fixture = Fixture::default();
     for _ in 0..10 {
-        it.time.0 += 1_000_000;
-        it.txn(put("a", &"x".repeat(10_000))).unwrap();
+        fixture.time.0 += 1_000_000;
+        fixture.txn(put("a", &"x".repeat(10_000))).unwrap();
     }
     let target = |age: Option<u64>, bytes| {
         let retention = Retention { age: age.map(Duration::from_secs), bytes, ..Retention::ALL };
-        it.store
+        fixture
+            .store
             .compaction_target(
                 &Limits { history_retention: retention, ..Limits::default() },
-                it.time,
+                fixture.time,
             )
             .map(|revision| revision.0)
     };
@@ -222,14 +229,14 @@ fn history_is_compacted_by_age_and_by_size() {
 
 #[test]
 fn retention_by_revision_keeps_that_many_and_compacts_in_batches() {
-    let mut it = Fixture::default();
+    let mut fixture = Fixture::default();
     let history_retention = Retention { revisions: Some(20), ..Retention::ALL };
     let limits = Limits { history_retention, ..Limits::default() };
     let mut target_at = |revision| {
-        while it.store.revision() < Revision(revision) {
-            it.txn(put("a", "")).unwrap();
+        while fixture.store.revision() < Revision(revision) {
+            fixture.txn(put("a", "")).unwrap();
         }
-        it.store.compaction_target(&limits, ClusterTime(0))
+        fixture.store.compaction_target(&limits, ClusterTime(0))
     };
     assert_eq!([22, 23, 50].map(&mut target_at), [None, Some(Revision(3)), Some(Revision(30))]);
 }
@@ -245,71 +252,78 @@ fn disk_limit_exceeded(bytes: u64) -> Error {
 
 #[test]
 fn quota_counts_logical_bytes_and_evicts_no_history() {
-    let mut it = Fixture::default();
-    it.write(set_limits(1 << 20)).unwrap();
-    it.write(Write::SetQuota { bytes: Some(100) }).unwrap();
-    it.write(Write::Grant { id: None, ttl: 3 }).unwrap();
-    it.txn(put("a", "12")).unwrap();
-    assert_eq!((it.store.footprint().logical_bytes(), it.store.is_full()), (32 + 35, false));
-    it.txn(put("b", "")).unwrap();
-    let full = Some(Error::QuotaExceeded { quota: 100, limit: Limit::Quota });
-    assert_eq!(it.txn(put("c", "")).err(), full);
-    assert_eq!(it.txn(put("a", "123")).err(), full);
-    assert_eq!(it.write(Write::Grant { id: None, ttl: 3 }).err(), full);
-    it.txn(put("a", "34")).unwrap();
-    it.txn(delete(key("b"))).unwrap();
-    assert_eq!(it.txn(put("c", &"x".repeat(3 << 20))).err(), Some(disk_limit_exceeded(1 << 20)));
-    it.write(set_limits(1 << 30)).unwrap();
-    assert_eq!(it.txn(put("c", &"x".repeat(3 << 20))).err(), full, "far beyond the quota");
+    let mut fixture = Fixture::default();
+    fixture.write(set_limits(1 << 20)).unwrap();
+    fixture.write(Write::SetQuota { bytes: Some(100) }).unwrap();
+    fixture.write(Write::Grant { id: None, ttl: 3 }).unwrap();
+    fixture.txn(put("a", "12")).unwrap();
     assert_eq!(
-        (it.store.compact_revision(), it.store.nearest_limit()),
+        (fixture.store.footprint().logical_bytes(), fixture.store.is_full()),
+        (32 + 35, false)
+    );
+    fixture.txn(put("b", "")).unwrap();
+    let full = Some(Error::QuotaExceeded { quota: 100, limit: Limit::Quota });
+    assert_eq!(fixture.txn(put("c", "")).err(), full);
+    assert_eq!(fixture.txn(put("a", "123")).err(), full);
+    assert_eq!(fixture.write(Write::Grant { id: None, ttl: 3 }).err(), full);
+    fixture.txn(put("a", "34")).unwrap();
+    fixture.txn(delete(key("b"))).unwrap();
+    assert_eq!(
+        fixture.txn(put("c", &"x".repeat(3 << 20))).err(),
+        Some(disk_limit_exceeded(1 << 20))
+    );
+    fixture.write(set_limits(1 << 30)).unwrap();
+    assert_eq!(fixture.txn(put("c", &"x".repeat(3 << 20))).err(), full, "far beyond the quota");
+    assert_eq!(
+        (fixture.store.compact_revision(), fixture.store.nearest_limit()),
         (Revision(0), Limit::Quota)
     );
 }
 
 #[test]
 fn a_full_store_rejects_only_the_writes_that_add_to_it() {
-    let mut it = Fixture::default();
-    let (id, large) = (LeaseId(7), "x".repeat(1_000));
-    it.write(set_limits(2_500)).unwrap();
-    it.write(Write::Grant { id: Some(id), ttl: 3 }).unwrap();
-    it.txn(put("a", &large)).unwrap();
-    it.txn(put("b", &large)).unwrap();
+    let mut fixture = Fixture::default();
+    let id = LeaseId(7);
+    let large = "x".repeat(1_000);
+    fixture.write(set_limits(2_500)).unwrap();
+    fixture.write(Write::Grant { id: Some(id), ttl: 3 }).unwrap();
+    fixture.txn(put("a", &large)).unwrap();
+    fixture.txn(put("b", &large)).unwrap();
     let full = Some(disk_limit_exceeded(2_500));
-    assert_eq!(it.txn(ops([delete(key("a")), put("c", "")])).err(), full);
-    assert_eq!(it.txn(put("a", &large.repeat(2))).err(), full);
-    assert_eq!(it.write(Write::Grant { id: None, ttl: 3 }).err(), full);
-    it.txn(put("a", &large)).unwrap();
-    it.txn(Txn { failure: vec![put("c", "")], ..Txn::default() }).unwrap();
-    it.write(Write::KeepAlive { id }).unwrap();
-    it.txn(delete(key("a"))).unwrap();
-    it.txn(put("c", "")).unwrap();
-    assert_eq!(it.store.compact_revision(), Revision(5));
+    assert_eq!(fixture.txn(ops([delete(key("a")), put("c", "")])).err(), full);
+    assert_eq!(fixture.txn(put("a", &large.repeat(2))).err(), full);
+    assert_eq!(fixture.write(Write::Grant { id: None, ttl: 3 }).err(), full);
+    fixture.txn(put("a", &large)).unwrap();
+    fixture.txn(Txn { failure: vec![put("c", "")], ..Txn::default() }).unwrap();
+    fixture.write(Write::KeepAlive { id }).unwrap();
+    fixture.txn(delete(key("a"))).unwrap();
+    fixture.txn(put("c", "")).unwrap();
+    assert_eq!(fixture.store.compact_revision(), Revision(5));
 }
 
 #[test]
 fn tombstones_limit_leases_until_the_next_revision() {
-    let mut it = Fixture::default();
-    it.write(set_limits(160_000)).unwrap();
-    (0..125).for_each(|number| _ = it.txn(put(&format!("{number:1000}"), "")));
-    it.txn(delete(all())).unwrap();
+    let mut fixture = Fixture::default();
+    fixture.write(set_limits(160_000)).unwrap();
+    (0..125).for_each(|number| _ = fixture.txn(put(&format!("{number:1000}"), "")));
+    fixture.txn(delete(all())).unwrap();
     for count in [117, 507] {
-        let grants = (0..).map_while(|_| it.write(Write::Grant { id: None, ttl: 3 }).ok());
+        let grants = (0..).map_while(|_| fixture.write(Write::Grant { id: None, ttl: 3 }).ok());
         assert_eq!(grants.count(), count);
-        let _ = it.txn(put("a", ""));
+        let _ = fixture.txn(put("a", ""));
     }
 }
 
 #[test]
 fn by_default_a_revision_is_kept_for_ten_minutes_whatever_its_size() {
-    let mut it = Fixture::default();
-    it.txn(put("a", &"x".repeat(1 << 20))).unwrap();
+    let mut fixture = Fixture::default();
+    fixture.txn(put("a", &"x".repeat(1 << 20))).unwrap();
     for _ in 0..500 {
-        it.time.0 += 1_000_000;
-        it.txn(touch("a")).unwrap();
+        fixture.time.0 += 1_000_000;
+        fixture.txn(touch("a")).unwrap();
     }
     let target = |second: u64| {
-        it.store.compaction_target(&Limits::default(), ClusterTime(second * 1_000_000))
+        fixture.store.compaction_target(&Limits::default(), ClusterTime(second * 1_000_000))
     };
     assert_eq!(target(600), None);
     assert_eq!(target(700), Some(Revision(101)), "replaced at second 100");
@@ -319,9 +333,9 @@ fn by_default_a_revision_is_kept_for_ten_minutes_whatever_its_size() {
 #[test]
 fn a_value_counts_for_the_block_that_holds_it() {
     for (length, counted) in [(900, 900), (4_080, 4_080), (4_081, 5_104), (1 << 20, 1 << 20)] {
-        let mut it = Fixture::default();
-        it.txn(put("a", &"x".repeat(length))).unwrap();
-        assert_eq!(it.store.footprint().used_bytes(), 417 + counted);
+        let mut fixture = Fixture::default();
+        fixture.txn(put("a", &"x".repeat(length))).unwrap();
+        assert_eq!(fixture.store.footprint().used_bytes(), 417 + counted);
     }
 }
 
@@ -331,8 +345,8 @@ fn touch(key: &str) -> Op {
 
 /// Encodes and decodes the state as a snapshot does. Also returns the encoded length.
 fn reload(store: &Store) -> (Store, usize) {
-    let (mut builder, mut length) =
-        (state::Builder::new(store.header(), Default::default()).unwrap(), 0);
+    let mut builder = state::Builder::new(store.header(), Default::default()).unwrap();
+    let mut length = 0;
     for mut part in store.parts_after(&state::Cursor::Start).filter_map(|(_, part)| part) {
         part.inline_values(store.values(), &mut Default::default()).unwrap();
         let bytes = postcard::to_allocvec(&part).unwrap();
@@ -344,35 +358,37 @@ fn reload(store: &Store) -> (Store, usize) {
 
 #[test]
 fn every_state_fits_its_capacity_in_a_snapshot_and_evicts_alike_after_a_restart() {
-    let (mut it, mut restarted) = (Fixture::default(), Fixture::default());
+    let mut fixture = Fixture::default();
+    let mut restarted = Fixture::default();
     let long = "x".repeat(10_000);
-    it.write(set_limits(100_000)).unwrap();
-    it.txn(ops([put("a", &long), put("b", &long)])).unwrap();
+    fixture.write(set_limits(100_000)).unwrap();
+    fixture.txn(ops([put("a", &long), put("b", &long)])).unwrap();
     let txns = [ops([touch("a"), touch("b")]), ops([put(&long, "")]), ops([delete(key(&long))])];
     for txn in txns.iter().cycle().take(60) {
-        let (store, length) = reload(&it.store);
+        let (store, length) = reload(&fixture.store);
         assert!(length <= 100_000 && store.footprint().total_bytes() <= 100_000, "{length}");
-        assert_eq!(store.footprint().total_bytes(), it.store.footprint().retained_bytes());
+        assert_eq!(store.footprint().total_bytes(), fixture.store.footprint().retained_bytes());
         restarted.store = store;
-        assert_eq!(it.txn(txn.clone()).unwrap(), restarted.txn(txn.clone()).unwrap());
-        assert!(it.store == restarted.store);
+        assert_eq!(fixture.txn(txn.clone()).unwrap(), restarted.txn(txn.clone()).unwrap());
+        assert!(fixture.store == restarted.store);
     }
 }
 
 #[test]
 fn no_transaction_leaves_the_store_far_beyond_its_capacity() {
-    let mut it = Fixture::default();
-    let (large, capacity) = ("x".repeat(1 << 20), 1 << 20);
-    it.write(set_limits(capacity)).unwrap();
+    let mut fixture = Fixture::default();
+    let large = "x".repeat(1 << 20);
+    let capacity = 1 << 20;
+    fixture.write(set_limits(capacity)).unwrap();
     let puts = ["a", "b", "c"].map(|key| put(key, &large));
-    assert_eq!(it.txn(ops(&puts[..])), Err(disk_limit_exceeded(capacity)));
-    it.txn(ops(&puts[..2])).unwrap();
-    it.txn(ops(&puts[..2])).unwrap();
-    it.write(Write::SetLimits { memory: capacity, disk: 1 }).unwrap();
+    assert_eq!(fixture.txn(ops(&puts[..])), Err(disk_limit_exceeded(capacity)));
+    fixture.txn(ops(&puts[..2])).unwrap();
+    fixture.txn(ops(&puts[..2])).unwrap();
+    fixture.write(Write::SetLimits { memory: capacity, disk: 1 }).unwrap();
     for op in [touch("a"), Op::Claim { key: "a".into(), id: ClaimId(1) }] {
-        assert_eq!(it.txn(op), Err(disk_limit_exceeded(1)));
+        assert_eq!(fixture.txn(op), Err(disk_limit_exceeded(1)));
     }
-    it.txn(delete(all())).unwrap();
+    fixture.txn(delete(all())).unwrap();
 }
 
 #[test]
@@ -388,14 +404,14 @@ fn a_transaction_with_too_many_elements_neither_validates_nor_decodes() {
 
 #[test]
 fn sorting_counts_bytes_and_a_transaction_cannot_repeat_it_without_bound() {
-    let mut it = Fixture::default();
+    let mut fixture = Fixture::default();
     (0..8).for_each(|number| {
-        drop(it.txn(put(&number.to_string(), &number.to_string().repeat(1 << 20))));
+        drop(fixture.txn(put(&number.to_string(), &number.to_string().repeat(1 << 20))));
     });
     let sorted = Range { sort_by: SortBy::Value, ..Range::new(all()) };
-    let fits = |range| it.store.read_range(range, &mut WorkBudget::new(2_048)).is_ok();
+    let fits = |range| fixture.store.read_range(range, &mut WorkBudget::new(2_048)).is_ok();
     assert_eq!([&Range::new(all()), &sorted].map(fits), [true, false]);
-    let mut read = |times| it.txn(ops(vec![Op::Range(sorted.clone()); times])).err();
+    let mut read = |times| fixture.txn(ops(vec![Op::Range(sorted.clone()); times])).err();
     assert_eq!(read(16), None);
     assert!(matches!(read(128), Some(Error::ResultOmitted { succeeded: true, .. })));
 }
@@ -417,7 +433,7 @@ fn transaction_cannot_scan_the_same_keys_without_bound() {
 
 #[test]
 fn single_key_results_need_neither_the_history_nor_an_up_to_date_store() {
-    let mut it = Fixture::default();
+    let mut fixture = Fixture::default();
     let set = |condition: Condition| condition.put(Put::new("k".into(), "v".into()));
     let at = |revision| Condition::Revision(Revision(revision));
     let update = Txn { failure: vec![Op::Range(Range::new(key("k")))], ..set(at(2)) };
@@ -433,27 +449,31 @@ fn single_key_results_need_neither_the_history_nor_an_up_to_date_store() {
         (Condition::Any.delete("k".into()), Ok((4, false))),
         (set(Condition::Any), Ok((5, false))),
     ];
-    let outcomes = cases.clone().map(|(txn, _)| it.write(Write::Txn(txn)));
-    it.write(Write::Compact { revision: Revision(5) }).unwrap();
-    it.collect_all();
+    let outcomes = cases.clone().map(|(txn, _)| fixture.write(Write::Txn(txn)));
+    fixture.write(Write::Compact { revision: Revision(5) }).unwrap();
+    fixture.collect_all();
     for ((txn, expected), outcome) in cases.into_iter().zip(outcomes) {
         let Ok(Outcome::Txn(outcome)) = outcome else { panic!() };
         let receipt = Some(outcome.receipt(Index(1), None));
-        for store in [&it.store, &Store::default()] {
+        for store in [&fixture.store, &Store::default()] {
             let result = WorkBudget::unlimited(|budget| store.txn_result(&txn, outcome, budget));
             let written = result.and_then(|result| TxnResult { receipt, ..result }.written());
-            assert_eq!(written.map(|it| (it.revision.0, it.existed)), expected, "{txn:?}");
+            assert_eq!(
+                written.map(|written| (written.revision.0, written.existed)),
+                expected,
+                "{txn:?}"
+            );
         }
     }
 }
 
 #[test]
 fn a_page_stops_at_its_limits_without_visiting_the_rest() {
-    let mut it = Fixture::default();
-    (10..99).for_each(|number| _ = it.txn(put(&number.to_string(), "abc")).unwrap());
+    let mut fixture = Fixture::default();
+    (10..99).for_each(|number| _ = fixture.txn(put(&number.to_string(), "abc")).unwrap());
     for (limit, list_bytes_max, items) in [(3, 99, 3), (9, 10, 2), (9, 9, 1), (9, 0, 1)] {
         let range = Range::page(all(), limit, &Limits { list_bytes_max, ..Limits::default() });
-        let page = it.store.read_range(&range, &mut WorkBudget::new(items + 1)).unwrap();
+        let page = fixture.store.read_range(&range, &mut WorkBudget::new(items + 1)).unwrap();
         assert_eq!((page.items.len(), page.count, page.more), (items, items as u64, true));
     }
 }
@@ -480,16 +500,17 @@ fn only_the_same_write_counts_as_a_retry() {
 
 #[test]
 fn alarms_are_bounded_and_survive_a_snapshot_but_not_a_restore() {
-    let (mut it, kind) = (Fixture::default(), AlarmKind::NoSpace);
+    let mut fixture = Fixture::default();
+    let kind = AlarmKind::NoSpace;
     let raise = |node| Write::Raise(Alarm { kind, node: NodeId(node) });
-    it.txn(put("a", "1")).unwrap();
+    fixture.txn(put("a", "1")).unwrap();
     for node in (0..ALARMS_MAX as u64).chain([0]) {
-        it.write(raise(node)).unwrap();
+        fixture.write(raise(node)).unwrap();
     }
-    assert_eq!(it.write(raise(u64::MAX)).err(), Some(Error::Alarm { kind }));
-    let (mut copy, mut cursor) =
-        (state::Builder::new(it.store.header(), Default::default()).unwrap(), state::Cursor::Start);
-    while let Some((next, part)) = it.store.parts_after(&cursor).next() {
+    assert_eq!(fixture.write(raise(u64::MAX)).err(), Some(Error::Alarm { kind }));
+    let mut copy = state::Builder::new(fixture.store.header(), Default::default()).unwrap();
+    let mut cursor = state::Cursor::Start;
+    while let Some((next, part)) = fixture.store.parts_after(&cursor).next() {
         assert!(part.is_none_or(|part| copy.push(part)));
         cursor = next;
     }
@@ -524,19 +545,21 @@ fn condition_on_revision_0_compares_with_one_that_no_key_has() {
 
 #[test]
 fn alarm_about_space_stops_only_puts_and_one_about_corruption_deletes_too() {
-    let mut it = Fixture::default();
+    let mut fixture = Fixture::default();
     for (kind, may_delete) in [(AlarmKind::NoSpace, true), (AlarmKind::Corrupt, false)] {
-        it.write(Write::Raise(Alarm { kind, node: NodeId(1) })).unwrap();
-        assert_eq!(it.txn(put("a", "1")), Err(Error::Alarm { kind }));
-        assert_eq!(it.txn(delete(key("a"))).is_ok(), may_delete);
+        fixture.write(Write::Raise(Alarm { kind, node: NodeId(1) })).unwrap();
+        assert_eq!(fixture.txn(put("a", "1")), Err(Error::Alarm { kind }));
+        assert_eq!(fixture.txn(delete(key("a"))).is_ok(), may_delete);
     }
 }
 
 #[test]
 fn placeholder_keeps_everything_but_the_data() {
-    let mut it = Fixture::default();
-    it.txn(put("a", "1")).unwrap();
-    let (index, revision, time) = (Index(1), Revision(2), UnixTime(1));
+    let mut fixture = Fixture::default();
+    fixture.txn(put("a", "1")).unwrap();
+    let index = Index(1);
+    let revision = Revision(2);
+    let time = UnixTime(1);
     for write in [
         Write::Configure(Settings { cluster_version: 1, sessions_max: 9 }),
         Write::Auth(AuthChange::AddRole { role: "app".into() }),
@@ -544,11 +567,18 @@ fn placeholder_keeps_everything_but_the_data() {
         Write::Raise(Alarm { kind: AlarmKind::NoSpace, node: NodeId(1) }),
         Write::RecordBackup(BackupRecord { index, revision, time, is_continuous: true }),
     ] {
-        it.write(write).unwrap();
+        fixture.write(write).unwrap();
     }
-    let rest = |it: &Store| {
-        (it.revision(), it.settings, it.auth.clone(), it.capacity, it.alarms.clone(), it.backups)
+    let rest = |store: &Store| {
+        (
+            store.revision(),
+            store.settings,
+            store.auth.clone(),
+            store.capacity,
+            store.alarms.clone(),
+            store.backups,
+        )
     };
-    let taken = it.store.take_data();
-    assert_eq!((rest(&it.store), it.store.len(), taken.len()), (rest(&taken), 0, 1));
+    let taken = fixture.store.take_data();
+    assert_eq!((rest(&fixture.store), fixture.store.len(), taken.len()), (rest(&taken), 0, 1));
 }

@@ -56,7 +56,7 @@ impl Compare {
                 let claim = version.and_then(|version| store.claims.get(&version.key));
                 claim.copied().unwrap_or_default().cmp(operand)
             }
-            Target::Value(operand) => match version.map(|it| self.compared_value(it)) {
+            Target::Value(operand) => match version.map(|version| self.compared_value(version)) {
                 Some(Some(value)) => budget.read(&store.values, value)?.cmp(operand),
                 Some(None) => return Ok(self.relation == Relation::NotEqual),
                 None => return Ok(false),
@@ -138,14 +138,17 @@ impl Store {
                 self.mvcc.head(),
                 false,
                 budget,
-                |it, budget| {
+                |version, budget| {
                     is_empty = false;
                     let is_decided = !succeeded && (plan.txns > 0 || plan.conflict.is_some());
-                    Self::count_compared(compare.compared_value(it).filter(|_| !is_decided), plan)?;
-                    if !is_decided && !compare.holds_for(self, Some(it), budget)? {
+                    Self::count_compared(
+                        compare.compared_value(version).filter(|_| !is_decided),
+                        plan,
+                    )?;
+                    if !is_decided && !compare.holds_for(self, Some(version), budget)? {
                         succeeded = false;
                         if plan.txns == 0 {
-                            plan.conflict = Some(it.position.revision);
+                            plan.conflict = Some(version.position.revision);
                         }
                     }
                     Ok(!is_decided)
@@ -200,7 +203,8 @@ impl Store {
         txn: &Txn,
         plan: Plan<'_>,
     ) -> Result<TxnOutcome, Failure> {
-        let (mut replaced, unlimited) = (0, &mut WorkBudget::new(usize::MAX));
+        let mut replaced = 0;
+        let unlimited = &mut WorkBudget::new(usize::MAX);
         self.check_plan(&plan)?;
         if let Some(key) = txn.key_to_create() {
             self.claims.remove(&Key::new(key));
@@ -218,14 +222,19 @@ impl Store {
                     let current = needs_current.then(|| self.mvcc.get(&put.key)).flatten();
                     let value =
                         put.value.clone().map(Into::into).or_else(|| current?.value.clone());
-                    let lease = if put.keep_lease { current.map(|it| it.lease) } else { put.lease };
+                    let lease = if put.keep_lease {
+                        current.map(|version| version.lease)
+                    } else {
+                        put.lease
+                    };
                     let lease = lease.unwrap_or(LeaseId::NONE);
                     let value = Some(value.unwrap_or_else(|| Bytes::new().into()));
                     replaced += u64::from(self.write_key(Key::new(&put.key), value, lease));
                 }
                 Op::Delete(delete) => {
                     let mut keys = Vec::new();
-                    let (mvcc, visit) = (&self.mvcc, |it: &Arc<Version>| keys.push(it.key.clone()));
+                    let mvcc = &self.mvcc;
+                    let visit = |version: &Arc<Version>| keys.push(version.key.clone());
                     mvcc.scan(&delete.keys, mvcc.head(), unlimited, visit)
                         .expect("the budget is unlimited");
                     replaced += keys.len() as u64;
@@ -254,19 +263,21 @@ impl Store {
                 return budget.spend(1 + (key.len() + operand_bytes) / BYTES_PER_UNIT);
             }
             let mut bytes = 0;
-            self.mvcc
-                .scan(keys, self.mvcc.head(), budget, |it| bytes += it.size().min(operand_bytes))?;
+            self.mvcc.scan(keys, self.mvcc.head(), budget, |version| {
+                bytes += version.size().min(operand_bytes)
+            })?;
             budget.spend(1 + bytes / BYTES_PER_UNIT)
         };
         for compare @ Compare { keys, target, .. } in &txn.compare {
             charge(keys, if let Target::Value(value) = target { value.len() } else { 0 }, budget)?;
             if let Target::Value(_) = target {
                 // The charge has bounded this scan.
-                let (mvcc, unlimited) = (&self.mvcc, &mut WorkBudget::new(usize::MAX));
+                let mvcc = &self.mvcc;
+                let unlimited = &mut WorkBudget::new(usize::MAX);
                 mvcc.scan_while(keys, mvcc.head(), false, unlimited, |version, _| {
                     let value = compare.compared_value(version);
                     value
-                        .map_or(Ok(()), |it| budget.check_readable(&self.values, it))
+                        .map_or(Ok(()), |value| budget.check_readable(&self.values, value))
                         .map(|()| true)
                 })?;
             }
@@ -329,7 +340,8 @@ impl Store {
         let succeeded = replay.path & 1 == 1;
         replay.path >>= 1;
         replay.is_single &= txn.branch(succeeded).len() == 1;
-        let (before, is_ahead) = (replay.position.revision.prev(), replay.is_ahead);
+        let before = replay.position.revision.prev();
+        let is_ahead = replay.is_ahead;
         let check_intact = |revision: Revision| {
             let is_missing = is_ahead || revision < self.mvcc.floor();
             if is_missing { Err(Error::OutcomeUnknown) } else { Ok(()) }
@@ -357,7 +369,8 @@ impl Store {
                         budget.spend_bytes(put.key.len())?;
                         let change = self.mvcc.history().get(&replay.position);
                         // A retry with a forged digest can differ from what was executed.
-                        let change = change.filter(|it| it.new.key.as_bytes() == &put.key[..]);
+                        let change =
+                            change.filter(|change| change.new.key.as_bytes() == &put.key[..]);
                         previous = self.previous_item(change, budget)?;
                     }
                     replay.position = replay.position.next();
@@ -405,7 +418,8 @@ impl Store {
         replay: &mut OutcomeReader,
         budget: &mut WorkBudget,
     ) -> Result<OpResult, ReadError> {
-        let (mut deleted, mut previous) = (0, Vec::new());
+        let mut deleted = 0;
+        let mut previous = Vec::new();
         for (position, change) in self.mvcc.history().iter_from(&replay.position) {
             let is_own = replay.changed && *position == replay.position && !change.new.is_live();
             if !is_own || !delete.keys.contains(change.new.key.as_bytes()) {

@@ -22,7 +22,8 @@ impl Store {
     ) -> Result<Usage, ReadError> {
         let since = since.max(self.time_of(self.compact_revision()));
         let mut total = PrefixUsage { prefix: prefix.clone(), ..PrefixUsage::default() };
-        let (mut parts, mut count) = (Vec::<PrefixUsage>::new(), 0);
+        let mut parts = Vec::<PrefixUsage>::new();
+        let mut count = 0;
         let keep_heaviest = |parts: &mut Vec<PrefixUsage>| {
             // The sort is stable, so equal parts stay in key order.
             parts.sort_by_key(|part| Reverse(part.quota_bytes + part.written_bytes));
@@ -68,8 +69,9 @@ impl Store {
                 limit => key_bytes(limit, newest.key.as_bytes().len(), newest.value_bytes()),
             };
         }
-        let is_recent =
-            |it: &&Version| it.stamp.time > since && it.position.revision > self.compact_revision();
+        let is_recent = |version: &&Version| {
+            version.stamp.time > since && version.position.revision > self.compact_revision()
+        };
         let mut next = Some(newest);
         while let Some(version) = next.filter(is_recent) {
             budget.spend(1)?;

@@ -85,7 +85,8 @@ impl Watchers {
     /// The oldest revision that a watch needs and can still get. Visits every lagging watch.
     pub(crate) fn slowest(&self, store: &Store) -> Option<Revision> {
         let streams = self.streams.values();
-        let lagging = streams.flat_map(|it| it.lagging.iter().filter_map(|id| it.watchers.get(id)));
+        let lagging = streams
+            .flat_map(|stream| stream.lagging.iter().filter_map(|id| stream.watchers.get(id)));
         let needs = lagging.filter(|watcher| !watcher.is_compacted(store)).map(|watcher| {
             let revision = watcher.next.revision;
             if watcher.wants_previous(revision) { revision.prev() } else { revision }
@@ -132,7 +133,8 @@ impl Watchers {
             WatchRequest::Progress { id: Some(id) } => {
                 let Some(stream) = self.streams.get_mut(&ticket) else { return };
                 let revision = self.cursor.revision.prev();
-                let can_report = |it: &Watcher| !it.is_lagging && it.known_revision() <= revision;
+                let can_report =
+                    |watcher: &Watcher| !watcher.is_lagging && watcher.known_revision() <= revision;
                 if self.cursor.sub == 0 && stream.watchers.get(&id).is_some_and(can_report) {
                     stream.send(ticket, revision, WatchEvent::Progress { id: Some(id) }, out);
                 }
@@ -172,7 +174,8 @@ impl Watchers {
         Error::check_size(limits.request_bytes_max, watch.keys.size())?;
         if watch.keys.is_empty() {
             invalid("the key range is empty; use a non-empty key, or a start below the end")
-        } else if self.streams.get(&ticket).is_some_and(|it| it.watchers.contains_key(&id)) {
+        } else if self.streams.get(&ticket).is_some_and(|stream| stream.watchers.contains_key(&id))
+        {
             invalid("the watch ID is in use on this stream; choose another")
         } else {
             Ok(())
@@ -265,7 +268,9 @@ impl Watchers {
         if std::mem::replace(&mut self.auth_generation, generation) == generation {
             return;
         }
-        let reason = |it: &Watcher| store.auth().require_read(&it.caller, &it.watch.keys).err();
+        let reason = |watcher: &Watcher| {
+            store.auth().require_read(&watcher.caller, &watcher.watch.keys).err()
+        };
         self.end_where(|watcher| reason(watcher).map(Error::from), store, out);
     }
 

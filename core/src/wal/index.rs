@@ -133,7 +133,8 @@ impl LogIndex {
         // The entry at `after` stays too, because a restart must find its term.
         let needed = self.runs.get(self.runs.partition_point(|run| run.last < retention.after));
         let oldest = needed.map_or(first_live, |run| run.segment).max(retention.first_segment);
-        let (mut first, mut bytes) = (first_live, 0_u64);
+        let mut first = first_live;
+        let mut bytes = 0_u64;
         while first > oldest {
             let last_run = self.runs[self.runs.partition_point(|run| run.segment < first) - 1];
             let used =
@@ -172,12 +173,15 @@ impl LogRange {
         mut locate: impl FnMut(Index) -> Option<Run>,
         mut read: impl FnMut(&Run) -> Option<Vec<u8>>,
     ) -> (Vec<Entry>, Option<Run>) {
-        let (mut entries, mut next, mut size) = (Vec::new(), self.first, 0);
+        let mut entries = Vec::new();
+        let mut next = self.first;
+        let mut size = 0;
         let is_wanted = |next: Index, size: usize| next <= self.last && size < self.bytes_max;
         while is_wanted(next, size)
             && let Some(run) = locate(next)
         {
-            let (bytes, mut offset) = (read(&run).unwrap_or_default(), 0);
+            let bytes = read(&run).unwrap_or_default();
+            let mut offset = 0;
             while is_wanted(next, size) && next <= run.last {
                 let rest = bytes.get(offset..).unwrap_or_default();
                 let Ok(Some(record)) = record::decode(rest, salt, run.position + offset as u64)
@@ -220,7 +224,8 @@ impl Scan {
 
     /// Adds a retired segment, as far as it is intact.
     pub(super) fn add_retired(&mut self, salt: u32, number: u64, bytes: &[u8]) {
-        let Some(header) = SegmentHeader::decode(bytes).filter(|it| it.number == number) else {
+        let Some(header) = SegmentHeader::decode(bytes).filter(|header| header.number == number)
+        else {
             return *self = Self::default();
         };
         self.begin_segment(&header);

@@ -109,7 +109,7 @@ impl Rebuild {
         // The replica has its own copy of the history, and removes the files.
         let (Snapshot { meta, store }, removals) = (&self.state, &mut Vec::new());
         let mut members = meta.configuration.members.values();
-        self.is_admitted |= members.any(|it| it.incarnation == undo.settings().incarnation);
+        self.is_admitted |= members.any(|member| member.incarnation == undo.settings().incarnation);
         undo.follow(store, meta.last.index, self.is_admitted, removals);
         while undo.is_write_urgent(store, &Limits::default()) {
             let write = undo.next_write(store, undo.written(), u64::MAX);

@@ -167,7 +167,8 @@ mod tests {
         assert_eq!(read(&from(u64::MAX - 2)), Some(from(u64::MAX - 2)));
         assert_eq!(read(&from(u64::MAX - 1)), None);
         let after = |index| {
-            let (last, configuration) = (EntryId::new(1, index), Configuration::default());
+            let last = EntryId::new(1, index);
+            let configuration = Configuration::default();
             let meta = SnapshotMeta { last, time: ClusterTime(0), configuration };
             Body { snapshot: Some(meta), ..from(1) }
         };

@@ -141,7 +141,8 @@ impl Wal {
         }
         self.commit = self.commit.max(body.commit);
         body.commit = self.commit;
-        let (mut bytes, mut crc) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut crc = 0;
         if !self.is_first_in_segment() {
             (bytes, crc) = self.encode(&body);
         }
@@ -165,7 +166,8 @@ impl Wal {
         if !body.entries.is_empty() {
             *last = (*last).max(Index(body.first.0 + body.entries.len() as u64 - 1));
         }
-        let (number, offset) = (*number, self.offset);
+        let number = *number;
+        let offset = self.offset;
         self.offset += bytes.len() as u64;
         self.position += bytes.len() as u64;
         self.prev_crc = crc;

@@ -180,7 +180,8 @@ impl Driver {
 
     /// Loads the state that the replica waits for, if it has one, in the background.
     pub(crate) fn load(&mut self, state: Option<StoredState>) {
-        let (values, inbox) = (self.writer.values.clone(), self.shared.inbox.clone());
+        let values = self.writer.values.clone();
+        let inbox = self.shared.inbox.clone();
         let Some(mut state) = state else { return values.on_loaded(&FileSet::default()) };
         state.is_sole_member = self.is_sole_member();
         self.replica.set_skipped(state.skipped);
@@ -196,7 +197,8 @@ impl Driver {
         state: Option<&mut StoredState>,
     ) -> Result<Option<JoinHandle<()>>, NodeError> {
         let (Settings { identity, options, .. }, dir) = (&*self.shared.settings, &self.writer.dir);
-        let (files, log_end) = (self.undo_files.clone(), self.replica.raft().log().last_index());
+        let files = self.undo_files.clone();
+        let log_end = self.replica.raft().log().last_index();
         let opened =
             UndoWriter::open(dir.clone(), files, identity, log_end, options.undo_retention);
         let opened =
@@ -392,7 +394,8 @@ impl Driver {
                     self.replica.step(now, Input::Login(self.login_setup()));
                 }
                 self.last_ticket = self.last_ticket.next();
-                let (ticket, kind) = (self.last_ticket, RequestKind::of(&request));
+                let ticket = self.last_ticket;
+                let kind = RequestKind::of(&request);
                 self.audit.on_request(ticket, &caller, &request);
                 self.replica.step(now, responder.input(ticket, caller.clone(), request));
                 self.instruments.on_request(kind);
@@ -471,8 +474,9 @@ impl Driver {
             if let Ok(Reply::Auth(AuthInfo::Status { bcrypt_cost, .. })) = &mut response {
                 *bcrypt_cost = self.shared.settings.options.bcrypt_cost.or(*bcrypt_cost);
             }
-            self.clients
-                .respond(ticket, response, |kind, it| self.instruments.on_response(kind, it));
+            self.clients.respond(ticket, response, |kind, response| {
+                self.instruments.on_response(kind, response)
+            });
         }
         for (stream, response) in watch {
             self.clients.send_watched(stream, response);
@@ -546,7 +550,8 @@ impl Driver {
 
     /// Runs a large read or command on another thread. The replica bounds the number of jobs.
     fn start_job(&self, job: Job) {
-        let (inbox, fatal) = (self.shared.inbox.clone(), self.fatal.clone());
+        let inbox = self.shared.inbox.clone();
+        let fatal = self.fatal.clone();
         let files = self.undo_files.clone();
         let run = move || inbox.blocking_send(Inbound::JobDone(job.run(&*files)));
         tokio::task::spawn_blocking(move || fatal.catch_panic(run));

@@ -97,12 +97,13 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
     let clock = Clock::start();
     let mut listener = Listener::bind(&options.ports)?;
     let certificates = secure(options, &listener, control)?;
-    let tls = &certificates.as_ref().map(|it| it.tls.clone()).unwrap_or_default();
+    let tls = &certificates.as_ref().map(|loaded| loaded.tls.clone()).unwrap_or_default();
     let mut previous = None;
     loop {
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(NodeError::cannot_start)?;
-        let (mut threads, last) = (Threads::default(), previous.as_ref());
+        let mut threads = Threads::default();
+        let last = previous.as_ref();
         let run = run_incarnation(options, &mut listener, tls, clock, control, last, &mut threads);
         let exit = control.fatal.catch_panic(|| runtime.block_on(run)).unwrap_or(Ok(Exit::Stopped));
         if matches!(exit, Ok(Exit::Stopped) | Err(_)) {
@@ -248,15 +249,18 @@ async fn run_incarnation(
     if let BootstrapMode::Cluster(listed) = &options.mode
         && !options.is_initial_member()
     {
-        let (settings, view, transport) = (settings.clone(), view.clone(), transport.clone());
+        let settings = settings.clone();
+        let view = view.clone();
+        let transport = transport.clone();
         tokio::spawn(restored::ask_members(settings, view, transport, listed.clone()));
     }
-    let (shared, fatal) = (api.for_driver(), control.fatal.clone());
+    let shared = api.for_driver();
+    let fatal = control.fatal.clone();
     let old_entries = writer.old_entries.clone();
     let mut driver =
         Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
-    let (corruption, replay_corruption) =
-        (driver.corruption.clone(), driver.replay_corruption.clone());
+    let corruption = driver.corruption.clone();
+    let replay_corruption = driver.replay_corruption.clone();
     threads.undo = driver.open_undo(state.as_mut())?;
     let meter = DiskMeter { path: files, undo: driver.undo_files.clone(), old_entries };
     tokio::spawn(meter.run(capacity_bytes, metrics.clone(), inbox.reports()));
@@ -351,7 +355,8 @@ async fn mark_if_diverged(view: Arc<ReplicaView>, dir: PathBuf) {
 
 /// Warns if a host name that looks public resolves only to loopback addresses.
 fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
-    for port in options.ports.iter().filter(|it| !it.is_unix && listener.is_loopback_only(it)) {
+    for port in options.ports.iter().filter(|port| !port.is_unix && listener.is_loopback_only(port))
+    {
         let (host, port) = host_and_port(&port.address);
         if !is_loopback(host) {
             warn!(
@@ -364,7 +369,8 @@ fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
 
 /// Warns if the flags ask for more memory or file descriptors than the process may use.
 fn warn_if_overcommitted(options: &NodeOptions, api: &Api) {
-    let (capacity, clients) = (api.settings.capacity_bytes, api.limits.clients_max());
+    let capacity = api.settings.capacity_bytes;
+    let clients = api.limits.clients_max();
     let disk = api.settings.disk_bytes;
     if let Some(quota) = options.quota_bytes.filter(|quota| *quota > disk) {
         warn!(
@@ -420,7 +426,8 @@ const SNAPSHOT_SLOTS: u64 = 4;
 fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
     let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, values, .. } =
         plan.limits();
-    let (slot, steps) = (options.id.0 % SNAPSHOT_SLOTS, 2 * SNAPSHOT_SLOTS);
+    let slot = options.id.0 % SNAPSHOT_SLOTS;
+    let steps = 2 * SNAPSHOT_SLOTS;
     Limits {
         snapshot_log_bytes: bytes - bytes / steps as usize * slot as usize,
         snapshot_log_entries: entries - entries / steps * slot,

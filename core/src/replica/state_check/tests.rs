@@ -63,8 +63,10 @@ impl Cluster {
                     jobs.into_iter()
                         .map(|job| (index, Input::JobDone(job.run(&MemoryDirectory::new())))),
                 );
-                self.inputs
-                    .extend(send.into_iter().map(|it| (it.to.0 as usize - 1, Input::Peer(it))));
+                self.inputs.extend(
+                    send.into_iter()
+                        .map(|envelope| (envelope.to.0 as usize - 1, Input::Peer(envelope))),
+                );
             }
         }
     }
@@ -159,7 +161,8 @@ fn difference_without_a_majority_is_reported_and_stops_no_node() {
 #[test]
 fn idle_cluster_is_checked_once_per_interval_without_log_entries() {
     let mut cluster = Cluster::new(3);
-    let (last, jobs) = (cluster.nodes[0].state.raft.log().last_index(), cluster.jobs);
+    let last = cluster.nodes[0].state.raft.log().last_index();
+    let jobs = cluster.jobs;
     cluster.run(INTERVAL * 3);
     assert_eq!(cluster.jobs - jobs, 3 * 3);
     let status = cluster.nodes[0].status();
@@ -169,7 +172,8 @@ fn idle_cluster_is_checked_once_per_interval_without_log_entries() {
 #[test]
 fn check_completes_under_constant_writes() {
     let mut cluster = Cluster::new(3);
-    let (leader, before) = (cluster.leader(), cluster.nodes[0].state_checks.verified_index);
+    let leader = cluster.leader();
+    let before = cluster.nodes[0].state_checks.verified_index;
     for _ in 0..INTERVAL.div_duration_f64(STEP) as usize {
         cluster.submit(leader, request(set("v")));
         cluster.run(STEP);

@@ -23,7 +23,9 @@ pub(super) fn log_with(access: Access) -> Vec<Vec<u8>> {
         AuthChange::Enable { token_key: Secret::new("key") },
         grant(access),
     ];
-    changes.map(|it| Command::of(Caller::Node, None, Write::Auth(it)).encode().to_vec()).into()
+    changes
+        .map(|change| Command::of(Caller::Node, None, Write::Auth(change)).encode().to_vec())
+        .into()
 }
 
 fn leader_with(access: Access) -> Replica {
@@ -35,8 +37,9 @@ fn leader_with(access: Access) -> Replica {
 /// Returns the response, and the number of entries that were appended meanwhile.
 fn call_as(replica: &mut Replica, user: &str, request: impl Into<Request>) -> (Response, u64) {
     let caller = Caller::User { name: user.into(), password_revision: None };
-    let (flow, request, before) =
-        (Flow::default(), request.into(), replica.state.raft.log().last_index());
+    let flow = Flow::default();
+    let request = request.into();
+    let before = replica.state.raft.log().last_index();
     replica.step(replica.state.now, Input::Client { ticket: Ticket(1), flow, caller, request });
     let response = run(replica, |_| false).or_else(|| {
         assert!(replica.deadline() <= replica.state.now);
@@ -55,7 +58,8 @@ fn transaction_without_writes_is_a_read() {
 
 #[test]
 fn write_without_permission_gets_no_entry() {
-    let (mut replica, id) = (leader_with(Access::Read), LeaseId(1));
+    let mut replica = leader_with(Access::Read);
+    let id = LeaseId(1);
     let put = Op::Put(Put { lease: Some(id), ..Put::new("a".into(), "v".into()) });
     call_as(&mut replica, ROOT, Write::Grant { id: Some(id), ttl: 60 }).0.unwrap();
     call_as(&mut replica, ROOT, Txn::from(put.clone())).0.unwrap();
@@ -80,7 +84,7 @@ fn permission_that_the_node_has_yet_to_apply_is_honoured() {
     let before_grant = log.len() as u64 - 1;
     let mut replica = restored(log, before_grant);
     replica.step(replica.deadline(), Input::Wake);
-    run(&mut replica, |it| it.state.raft.leader().is_some());
+    run(&mut replica, |replica| replica.state.raft.leader().is_some());
     assert_eq!(replica.state.applied.index, Index(before_grant));
     call_as(&mut replica, "ann", set("a")).0.unwrap();
 }

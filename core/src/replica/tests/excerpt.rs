@@ -20,7 +20,8 @@ fn node(access: Access, writes: Vec<Write>, commit: u64) -> Replica {
 }
 
 fn contents(replica: &mut Replica, caller: Caller, first: u64) -> Result<Vec<EntryContent>, Error> {
-    let (flow, request) = (Flow::default(), Request::LogExcerpt { first: Index(first) });
+    let flow = Flow::default();
+    let request = Request::LogExcerpt { first: Index(first) };
     replica.step(replica.state.now, Input::Client { ticket: Ticket(1), flow, caller, request });
     let (_, response) = replica.effects().reply.pop().expect("the node responds at once");
     let Reply::LogExcerpt(excerpt) = response? else { panic!("another reply") };

@@ -25,7 +25,8 @@ fn step(replica: &mut Replica, input: UndoInput) {
 
 /// Completes the writes of the log. Returns the undo tasks, and whether a snapshot was saved.
 fn settle(replica: &mut Replica) -> (Vec<UndoTask>, bool) {
-    let (mut tasks, mut has_saved) = (Vec::new(), false);
+    let mut tasks = Vec::new();
+    let mut has_saved = false;
     loop {
         let Effects { write, undo, .. } = replica.effects();
         tasks.extend(undo);
@@ -79,7 +80,7 @@ fn node_stops_applying_instead_of_losing_history_that_it_cannot_write_fast_enoug
         submit(&mut replica, set("key"));
         tasks.extend(settle(&mut replica).0);
     }
-    let is_waiting = |it: &Replica| it.applied_index() < it.raft().commit_index();
+    let is_waiting = |replica: &Replica| replica.applied_index() < replica.raft().commit_index();
     assert!(is_waiting(&replica) && replica.deadline() > replica.state.now);
     let later = replica.state.now + replica.state.config.timing.request_timeout;
     replica.step(later, Input::Wake);

@@ -50,11 +50,12 @@ fn value(number: usize) -> Bytes {
 impl Fixture {
     /// Has the keys up to `count`, each with the value of its number, in files only.
     fn cold(count: usize) -> Self {
-        let mut it = Self { store: Store::default(), files: MemoryValues::new(), index: Index(0) };
-        it.store.values_mut().set_limits(LIMITS);
-        (0..count).for_each(|number| it.set(number, number));
-        it.save();
-        it
+        let mut fixture =
+            Self { store: Store::default(), files: MemoryValues::new(), index: Index(0) };
+        fixture.store.values_mut().set_limits(LIMITS);
+        (0..count).for_each(|number| fixture.set(number, number));
+        fixture.save();
+        fixture
     }
 
     fn write(&mut self, write: Write) {
@@ -125,27 +126,28 @@ fn handle_takes_no_more_memory_than_the_bytes_did() {
 
 #[test]
 fn saved_values_leave_the_memory_and_change_neither_hash_nor_snapshot() {
-    let (cold, mut warm) = (Fixture::cold(25), Fixture::cold(0));
+    let cold = Fixture::cold(25);
+    let mut warm = Fixture::cold(0);
     (0..25).for_each(|number| warm.set(number, number));
     assert_eq!((cold.store.values().cached_bytes(), cold.numbers()), (0, vec![1, 2, 3]));
     assert!(warm.store.values().dirty_bytes() > 25 * 200);
     assert_eq!(cold.store.state_hash(0), warm.store.state_hash(0));
-    let whole = |it: &Fixture| snapshot::encode(&it.meta(), &it.store);
+    let whole = |fixture: &Fixture| snapshot::encode(&fixture.meta(), &fixture.store);
     assert_eq!(whole(&cold), whole(&warm));
     assert!(cold.local_snapshot().len() < whole(&cold).len() / 4);
 }
 
 #[test]
 fn length_of_a_whole_snapshot_is_known_without_its_values() {
-    let mut it = Fixture::cold(25);
-    it.compact();
-    it.set(3, 4);
-    it.delete(5);
-    it.save();
-    let whole = snapshot::encode(&it.meta(), &it.store);
-    it.files.clear();
-    it.restart();
-    assert_eq!(snapshot::length(&it.meta(), &it.store), whole.len() as u64);
+    let mut fixture = Fixture::cold(25);
+    fixture.compact();
+    fixture.set(3, 4);
+    fixture.delete(5);
+    fixture.save();
+    let whole = snapshot::encode(&fixture.meta(), &fixture.store);
+    fixture.files.clear();
+    fixture.restart();
+    assert_eq!(snapshot::length(&fixture.meta(), &fixture.store), whole.len() as u64);
 }
 
 #[test]
@@ -164,109 +166,118 @@ fn only_a_nodes_own_decoder_accepts_a_local_snapshot_or_a_handle() {
 
 #[test]
 fn save_writes_only_what_is_new_and_still_in_use() {
-    let mut it = Fixture::cold(20);
-    (100..105).for_each(|of| it.set(0, of));
-    it.compact();
-    it.save();
-    assert_eq!((it.numbers(), it.store.values().files().value_bytes()), (vec![1, 2, 3], 21 * 200));
+    let mut fixture = Fixture::cold(20);
+    (100..105).for_each(|of| fixture.set(0, of));
+    fixture.compact();
+    fixture.save();
+    assert_eq!(
+        (fixture.numbers(), fixture.store.values().files().value_bytes()),
+        (vec![1, 2, 3], 21 * 200)
+    );
 }
 
 /// Badger #767: the space of deleted values did not return.
 #[test]
 fn mostly_dead_files_are_rewritten_and_dead_ones_dropped() {
-    let mut it = Fixture::cold(30);
-    (0..10).chain(12..20).chain([25]).for_each(|number| it.delete(number));
-    it.save();
-    assert_eq!(it.numbers(), [1, 2, 3], "the history still has the values");
-    it.compact();
-    it.save();
-    assert_eq!((it.numbers(), it.store.values().files().value_bytes()), (vec![4, 3], 12 * 200));
-    it.restart();
+    let mut fixture = Fixture::cold(30);
+    (0..10).chain(12..20).chain([25]).for_each(|number| fixture.delete(number));
+    fixture.save();
+    assert_eq!(fixture.numbers(), [1, 2, 3], "the history still has the values");
+    fixture.compact();
+    fixture.save();
     assert_eq!(
-        [10, 12, 29].map(|at| get(&it.store, at).unwrap()),
+        (fixture.numbers(), fixture.store.values().files().value_bytes()),
+        (vec![4, 3], 12 * 200)
+    );
+    fixture.restart();
+    assert_eq!(
+        [10, 12, 29].map(|at| get(&fixture.store, at).unwrap()),
         [Some(value(10)), None, Some(value(29))]
     );
 }
 
 #[test]
 fn rewrite_is_bounded_and_gives_way_on_a_short_disk() {
-    let mut it = Fixture::cold(200);
-    (0..200).filter(|number| number % 10 > 1).for_each(|number| it.delete(number));
-    it.compact();
-    let mut short = it.store.clone();
+    let mut fixture = Fixture::cold(200);
+    (0..200).filter(|number| number % 10 > 1).for_each(|number| fixture.delete(number));
+    fixture.compact();
+    let mut short = fixture.store.clone();
     let free_bytes = short.footprint().checkpoint_bytes();
-    flush_values(&mut short, &mut it.files, free_bytes).unwrap();
+    flush_values(&mut short, &mut fixture.files, free_bytes).unwrap();
     assert_eq!(short.values().files().iter().count(), 20);
     assert!(!short.values().files().needs_flush(), "another save would have no more room");
-    it.save();
-    assert!(it.store.values().files().needs_flush());
-    it.save();
-    assert_eq!((it.numbers().len(), it.store.values().files().needs_flush()), (4, false));
+    fixture.save();
+    assert!(fixture.store.values().files().needs_flush());
+    fixture.save();
+    assert_eq!((fixture.numbers().len(), fixture.store.values().files().needs_flush()), (4, false));
 }
 
 #[test]
 fn small_files_are_joined() {
-    let mut it = Fixture::cold(0);
+    let mut fixture = Fixture::cold(0);
     for number in 0..100 {
-        it.set(number, number);
-        it.save();
+        fixture.set(number, number);
+        fixture.save();
     }
     // Of each ten files, eight are joined.
-    assert_eq!(it.numbers().len(), 30, "{:?}", it.numbers());
-    assert!((0..100).all(|number| get(&it.store, number) == Ok(Some(value(number)))));
+    assert_eq!(fixture.numbers().len(), 30, "{:?}", fixture.numbers());
+    assert!((0..100).all(|number| get(&fixture.store, number) == Ok(Some(value(number)))));
 }
 
 /// Titan #212: a reader lost its file to the collector.
 #[test]
 fn clone_reads_a_file_that_a_later_save_has_dropped() {
-    let mut it = Fixture::cold(5);
-    let clone = it.store.clone();
-    (0..5).for_each(|number| it.delete(number));
-    it.compact();
-    it.save();
-    it.files.clear();
-    assert_eq!((it.numbers(), get(&clone, 3)), (Vec::new(), Ok(Some(value(3)))));
+    let mut fixture = Fixture::cold(5);
+    let clone = fixture.store.clone();
+    (0..5).for_each(|number| fixture.delete(number));
+    fixture.compact();
+    fixture.save();
+    fixture.files.clear();
+    assert_eq!((fixture.numbers(), get(&clone, 3)), (Vec::new(), Ok(Some(value(3)))));
 }
 
 /// Badger #2143: the collector revived a key that was deleted while it ran.
 #[test]
 fn late_save_and_late_read_revive_no_deleted_key() {
-    let mut it = Fixture::cold(10);
-    (1..10).for_each(|number| it.delete(number));
-    it.compact();
-    let (mut clone, mut budget) = (it.store.clone(), WorkBudget::new(usize::MAX));
+    let mut fixture = Fixture::cold(10);
+    (1..10).for_each(|number| fixture.delete(number));
+    fixture.compact();
+    let mut clone = fixture.store.clone();
+    let mut budget = WorkBudget::new(usize::MAX);
     clone.read_range(&Range::new(KeyRange::Key(key(0))), &mut budget).unwrap();
-    it.delete(0);
-    it.compact();
-    flush_values(&mut clone, &mut it.files, u64::MAX).unwrap();
-    it.store.values_mut().adopt_files(clone.values().files().clone());
-    it.store.values_mut().insert_cached(Index(0), budget.take_loaded());
-    assert_eq!((it.numbers(), get(&it.store, 0)), (vec![2], Ok(None)));
+    fixture.delete(0);
+    fixture.compact();
+    flush_values(&mut clone, &mut fixture.files, u64::MAX).unwrap();
+    fixture.store.values_mut().adopt_files(clone.values().files().clone());
+    fixture.store.values_mut().insert_cached(Index(0), budget.take_loaded());
+    assert_eq!((fixture.numbers(), get(&fixture.store, 0)), (vec![2], Ok(None)));
 }
 
 #[test]
 fn files_and_values_from_before_a_load_are_ignored() {
-    let (old, mut it) = (Fixture::cold(5), Fixture::cold(0));
-    (0..5).for_each(|number| it.set(number, 100 + number));
-    it.store = snapshot::decode(&snapshot::encode(&it.meta(), &it.store)).unwrap().store;
-    it.store.values_mut().adopt_files(old.store.values().files().clone());
-    assert_eq!(it.numbers(), [0; 0]);
-    it.save();
-    it.store.values_mut().insert_cached(Index(0), vec![(0, value(0))]);
-    assert_eq!(get(&it.store, 0), Ok(Some(value(100))));
+    let old = Fixture::cold(5);
+    let mut fixture = Fixture::cold(0);
+    (0..5).for_each(|number| fixture.set(number, 100 + number));
+    fixture.store =
+        snapshot::decode(&snapshot::encode(&fixture.meta(), &fixture.store)).unwrap().store;
+    fixture.store.values_mut().adopt_files(old.store.values().files().clone());
+    assert_eq!(fixture.numbers(), [0; 0]);
+    fixture.save();
+    fixture.store.values_mut().insert_cached(Index(0), vec![(0, value(0))]);
+    assert_eq!(get(&fixture.store, 0), Ok(Some(value(100))));
 }
 
 #[test]
 fn value_that_a_put_has_kept_outlives_its_first_version() {
-    let mut it = Fixture::cold(0);
-    it.set(0, 7);
+    let mut fixture = Fixture::cold(0);
+    fixture.set(0, 7);
     let keep = Put { value: None, ..Put::new(key(0), Bytes::new()) };
-    it.write(Write::Txn(Op::Put(keep).into()));
-    it.set(1, 1);
-    it.compact();
-    assert_eq!(it.store.values().dirty_bytes(), 2 * VALUE_MEMORY_BYTES);
-    it.save();
-    assert_eq!(get(&it.store, 0), Ok(Some(value(7))));
+    fixture.write(Write::Txn(Op::Put(keep).into()));
+    fixture.set(1, 1);
+    fixture.compact();
+    assert_eq!(fixture.store.values().dirty_bytes(), 2 * VALUE_MEMORY_BYTES);
+    fixture.save();
+    assert_eq!(get(&fixture.store, 0), Ok(Some(value(7))));
 }
 
 #[test]
@@ -283,29 +294,40 @@ fn failed_save_leaves_the_values_in_memory() {
             Err(NoSpace)
         }
     }
-    let mut it = Fixture::cold(2);
-    it.set(2, 2);
-    assert_eq!(flush_values(&mut it.store, &mut Full, 0), Err(NoSpace));
-    it.store.values_mut().shrink_cache(0, usize::MAX);
-    assert_eq!(it.store.values().cached_bytes(), VALUE_MEMORY_BYTES);
-    assert!((0..3).all(|number| get(&it.store, number) == Ok(Some(value(number)))));
+    let mut fixture = Fixture::cold(2);
+    fixture.set(2, 2);
+    assert_eq!(flush_values(&mut fixture.store, &mut Full, 0), Err(NoSpace));
+    fixture.store.values_mut().shrink_cache(0, usize::MAX);
+    assert_eq!(fixture.store.values().cached_bytes(), VALUE_MEMORY_BYTES);
+    assert!((0..3).all(|number| get(&fixture.store, number) == Ok(Some(value(number)))));
 }
 
 /// redb #1334: corruption led to a panic instead of an error.
 #[test]
 fn any_flipped_bit_gives_the_right_value_or_an_error_and_a_scrub_finds_it() {
     for offset in 0..Fixture::cold(6).files[&1].len() {
-        let mut it = Fixture::cold(6);
-        it.flip(1, offset);
-        it.restart();
-        let results = Vec::from_iter((0..6).map(|number| (number, get(&it.store, number))));
+        let mut fixture = Fixture::cold(6);
+        fixture.flip(1, offset);
+        fixture.restart();
+        let results = Vec::from_iter((0..6).map(|number| (number, get(&fixture.store, number))));
         let is_right = |(number, result): &(usize, _)| *result == Ok(Some(value(*number)));
-        assert!(results.iter().all(|it| is_right(it) || it.1 == Err(Error::CorruptValue)));
-        let lost = results.iter().filter(|it| !is_right(it)).count();
-        assert_eq!(lost_values(&it.store, 1).len(), lost);
-        assert!(lost == 2 || it.store.values().files().unreadable().count() == 1, "byte {offset}");
+        assert!(
+            results.iter().all(|result| is_right(result) || result.1 == Err(Error::CorruptValue))
+        );
+        let lost = results.iter().filter(|result| !is_right(result)).count();
+        assert_eq!(lost_values(&fixture.store, 1).len(), lost);
+        assert!(
+            lost == 2 || fixture.store.values().files().unreadable().count() == 1,
+            "byte {offset}"
+        );
         assert_eq!(
-            it.store.values().files().scrub_from(ScrubPosition::default(), 1 << 20).unwrap().run(),
+            fixture
+                .store
+                .values()
+                .files()
+                .scrub_from(ScrubPosition::default(), 1 << 20)
+                .unwrap()
+                .run(),
             Err(CorruptFile { file: 1 })
         );
     }
@@ -313,64 +335,76 @@ fn any_flipped_bit_gives_the_right_value_or_an_error_and_a_scrub_finds_it() {
 
 #[test]
 fn file_of_another_node_is_corruption() {
-    let (mut it, mut other) = (Fixture::cold(4), Fixture::cold(0));
+    let mut fixture = Fixture::cold(4);
+    let mut other = Fixture::cold(0);
     (0..4).for_each(|number| other.set(number, 4 + number));
     other.save();
-    it.files = other.files;
-    it.restart();
-    assert!((0..4).all(|number| get(&it.store, number) == Err(Error::CorruptValue)));
+    fixture.files = other.files;
+    fixture.restart();
+    assert!((0..4).all(|number| get(&fixture.store, number) == Err(Error::CorruptValue)));
 }
 
 #[test]
 fn save_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
-    let (mut it, intact) = (Fixture::cold(10), Fixture::cold(10));
-    (2..10).for_each(|number| it.delete(number));
-    it.compact();
-    it.flip(1, 0);
-    it.restart();
-    it.save();
+    let mut fixture = Fixture::cold(10);
+    let intact = Fixture::cold(10);
+    (2..10).for_each(|number| fixture.delete(number));
+    fixture.compact();
+    fixture.flip(1, 0);
+    fixture.restart();
+    fixture.save();
     assert_eq!(
-        (it.numbers(), it.store.values().files().corruption()),
+        (fixture.numbers(), fixture.store.values().files().corruption()),
         (vec![1], Some(CorruptFile { file: 1 }))
     );
 
-    it.store.values_mut().mark_corrupt(CorruptFile { file: 1 });
-    for NamedValue { name, handle } in lost_values(&it.store, 1) {
-        assert!(!it.store.values_mut().add_copy(1, handle, value(9)));
+    fixture.store.values_mut().mark_corrupt(CorruptFile { file: 1 });
+    for NamedValue { name, handle } in lost_values(&fixture.store, 1) {
+        assert!(!fixture.store.values_mut().add_copy(1, handle, value(9)));
         let named = intact.store.value_named(&name).unwrap();
         let copy = intact.store.values().read(named, &mut ValueReader::default()).unwrap();
-        assert!(it.store.values_mut().add_copy(1, handle, copy));
+        assert!(fixture.store.values_mut().add_copy(1, handle, copy));
     }
-    it.store.values_mut().complete_repair(1);
-    it.save();
-    assert_eq!((it.numbers().contains(&1), it.store.values().corrupt_files().count()), (false, 0));
-    it.restart();
-    assert_eq!(get(&it.store, 1), Ok(Some(value(1))));
+    fixture.store.values_mut().complete_repair(1);
+    fixture.save();
+    assert_eq!(
+        (fixture.numbers().contains(&1), fixture.store.values().corrupt_files().count()),
+        (false, 0)
+    );
+    fixture.restart();
+    assert_eq!(get(&fixture.store, 1), Ok(Some(value(1))));
 }
 
 #[test]
 fn rescue_drops_only_the_keys_whose_value_is_lost() {
-    let mut it = Fixture::cold(6);
-    assert_eq!(it.store.delete_unreadable_keys(), None);
-    it.flip(1, 0);
-    it.restart();
-    assert_eq!(it.store.delete_unreadable_keys(), Some(vec![key(0), key(1)]));
-    let rescued = snapshot::decode(&snapshot::encode(&it.meta(), &it.store)).unwrap().store;
-    assert!(rescued.items().map(|item| item.value).eq((2..6).map(|it| Some(value(it)))));
+    let mut fixture = Fixture::cold(6);
+    assert_eq!(fixture.store.delete_unreadable_keys(), None);
+    fixture.flip(1, 0);
+    fixture.restart();
+    assert_eq!(fixture.store.delete_unreadable_keys(), Some(vec![key(0), key(1)]));
+    let rescued =
+        snapshot::decode(&snapshot::encode(&fixture.meta(), &fixture.store)).unwrap().store;
+    assert!(rescued.items().map(|item| item.value).eq((2..6).map(|number| Some(value(number)))));
 }
 
 #[test]
 fn purge_rewrites_every_file_with_a_dead_value_once_the_history_is_collected() {
-    let mut it = Fixture::cold(30);
-    it.delete(15);
-    it.write(Write::Purge);
-    it.save();
-    assert_eq!((it.numbers(), it.store.values().files().purged()), (vec![1, 2, 3], Index(0)));
-    it.collect();
-    it.save();
-    assert_eq!((it.numbers(), it.store.values().files().purged()), (vec![1, 4, 3], it.index));
-    let holds = |number: &u64| it.files[number].windows(5).any(|bytes| bytes == b"<015>");
-    assert!(holds(&2) && !it.numbers().iter().any(holds));
+    let mut fixture = Fixture::cold(30);
+    fixture.delete(15);
+    fixture.write(Write::Purge);
+    fixture.save();
+    assert_eq!(
+        (fixture.numbers(), fixture.store.values().files().purged()),
+        (vec![1, 2, 3], Index(0))
+    );
+    fixture.collect();
+    fixture.save();
+    assert_eq!(
+        (fixture.numbers(), fixture.store.values().files().purged()),
+        (vec![1, 4, 3], fixture.index)
+    );
+    let holds = |number: &u64| fixture.files[number].windows(5).any(|bytes| bytes == b"<015>");
+    assert!(holds(&2) && !fixture.numbers().iter().any(holds));
 }
 
 #[test]
@@ -382,7 +416,8 @@ fn main_loop_reads_no_file_and_needs_none_for_keys_or_a_comparison_of_another_le
     assert_eq!(read(Read::Range(all.clone())), Err(ReadError::Cold));
     assert_eq!(read(Read::Range(Range { keys_only: true, ..all })), Ok(()));
     let charge = |operand: Bytes| {
-        let (keys, relation) = (KeyRange::Key(key(1)), Relation::Equal);
+        let keys = KeyRange::Key(key(1));
+        let relation = Relation::Equal;
         let compare = vec![Compare { keys, relation, target: Target::Value(operand) }];
         let write = Write::Txn(Txn { compare, ..Txn::default() });
         store.charge(&write, ClusterTime(0), &mut WorkBudget::in_memory(100))
@@ -392,7 +427,8 @@ fn main_loop_reads_no_file_and_needs_none_for_keys_or_a_comparison_of_another_le
 
 #[test]
 fn result_is_only_measured_once_its_cold_values_exceed_the_allowance() {
-    let (store, mut budget) = (Fixture::cold(20).store, WorkBudget::new(usize::MAX));
+    let store = Fixture::cold(20).store;
+    let mut budget = WorkBudget::new(usize::MAX);
     budget.limit_result(usize::MAX, 1_000);
     store.read_range(&Range::new(KeyRange::Prefix(Bytes::new())), &mut budget).unwrap();
     assert_eq!((budget.cold_reads().0, budget.items()), (5, 20));
@@ -401,9 +437,9 @@ fn result_is_only_measured_once_its_cold_values_exceed_the_allowance() {
 
 #[test]
 fn sort_by_cold_values_keeps_only_the_result_in_memory() {
-    let mut it = Fixture::cold(0);
-    (0..30).for_each(|number| it.set(number, number * 7 % 10));
-    it.save();
+    let mut fixture = Fixture::cold(0);
+    (0..30).for_each(|number| fixture.set(number, number * 7 % 10));
+    fixture.save();
     let range = Range {
         sort_by: SortBy::Value,
         descending: true,
@@ -412,7 +448,7 @@ fn sort_by_cold_values_keeps_only_the_result_in_memory() {
     };
     let mut budget = WorkBudget::new(usize::MAX);
     let Ok(Reply::Range(result)) =
-        it.store.read(&Read::Range(range), &Limits::default(), &mut budget)
+        fixture.store.read(&Read::Range(range), &Limits::default(), &mut budget)
     else {
         panic!("the read fails");
     };
@@ -422,7 +458,8 @@ fn sort_by_cold_values_keeps_only_the_result_in_memory() {
 
 #[test]
 fn load_spills_its_values_and_asks_for_a_save() {
-    let (source, mut files) = (Fixture::cold(100), MemoryValues::new());
+    let source = Fixture::cold(100);
+    let mut files = MemoryValues::new();
     let mut decoder = Decoder::for_node(LIMITS);
     for chunk in snapshot::encode(&source.meta(), &source.store).chunks(1_000) {
         decoder.push(chunk).unwrap();
@@ -436,22 +473,24 @@ fn load_spills_its_values_and_asks_for_a_save() {
 
 #[test]
 fn comparisons_and_sorts_read_a_bounded_amount_of_large_values() {
-    let mut it = Fixture::cold(0);
+    let mut fixture = Fixture::cold(0);
     let large = Bytes::from(vec![1; 16 << 20]);
-    (0..65).for_each(|number| it.write(Write::set(key(number), large.clone(), Condition::Any)));
+    (0..65)
+        .for_each(|number| fixture.write(Write::set(key(number), large.clone(), Condition::Any)));
     let compare = |store: &Store, count| {
         let keys = KeyRange::Between { start: key(0), end: key(count) };
-        let (relation, target) = (Relation::Greater, Target::Value(Bytes::new()));
+        let relation = Relation::Greater;
+        let target = Target::Value(Bytes::new());
         let txn = Txn { compare: vec![Compare { keys, relation, target }], ..Txn::default() };
         store.clone().apply(Index(99), ClusterTime(0), &Command::new(None, Write::Txn(txn))).1.err()
     };
     assert_eq!(
-        [4, 5].map(|count| compare(&it.store, count)),
+        [4, 5].map(|count| compare(&fixture.store, count)),
         [None, Some(Error::TooManyOperations)]
     );
 
     let all = Range::new(KeyRange::Prefix(Bytes::new()));
     let range = Range { sort_by: SortBy::Value, limit: Some(1), ..all };
-    let sorted = WorkBudget::unlimited(|budget| it.store.read_range(&range, budget));
+    let sorted = WorkBudget::unlimited(|budget| fixture.store.read_range(&range, budget));
     assert_eq!(sorted.err(), Some(Error::TooLarge { limit: 1 << 30, actual: 65 << 24 }));
 }

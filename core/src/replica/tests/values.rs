@@ -80,7 +80,8 @@ fn put(key: &str, text: &str) -> Write {
 
 /// Sets `done` if `key` has the large value of `text`.
 fn compare(key: &str, text: &str) -> Write {
-    let (keys, target) = (KeyRange::Key(key.into()), Target::Value(large(text)));
+    let keys = KeyRange::Key(key.into());
+    let target = Target::Value(large(text));
     let success = vec![Op::Put(Put::new("done".into(), "yes".into()))];
     let compare = vec![Compare { keys, relation: Relation::Equal, target }];
     Write::Txn(Txn { compare, success, failure: Vec::new() })
@@ -106,19 +107,19 @@ impl Cluster {
             let start = Instant(if id == 1 { 0 } else { 1_000_000 });
             (Replica::restore(config, Durable::default(), start).unwrap(), Disk::default())
         };
-        let mut it = Self {
+        let mut cluster = Self {
             nodes: (1..=size).map(node).collect(),
             now: Instant(1_000_000),
             ..Self::default()
         };
-        it.run(SECOND);
-        assert!(it.nodes[0].0.state.is_leader());
-        ["a", "b"].into_iter().for_each(|key| _ = it.call(0, put(key, key)).unwrap());
-        it.run(SECOND);
-        it.inputs.extend((0..it.nodes.len()).map(|node| (node, Input::Snapshot)));
-        it.run(SECOND);
-        assert!(it.nodes.iter().all(|(node, _)| node.store().values().cached_bytes() == 0));
-        it
+        cluster.run(SECOND);
+        assert!(cluster.nodes[0].0.state.is_leader());
+        ["a", "b"].into_iter().for_each(|key| _ = cluster.call(0, put(key, key)).unwrap());
+        cluster.run(SECOND);
+        cluster.inputs.extend((0..cluster.nodes.len()).map(|node| (node, Input::Snapshot)));
+        cluster.run(SECOND);
+        assert!(cluster.nodes.iter().all(|(node, _)| node.store().values().cached_bytes() == 0));
+        cluster
     }
 
     fn run(&mut self, duration: Duration) {
@@ -132,10 +133,10 @@ impl Cluster {
             }
             let down = self.down;
             (0..self.nodes.len())
-                .filter(|it| Some(*it) != down)
-                .for_each(|it| self.take_effects(it));
+                .filter(|node| Some(*node) != down)
+                .for_each(|node| self.take_effects(node));
             for (node, job) in
-                self.held_jobs.extract_if(.., |(_, it)| Some(it.kind()) != self.held_kind)
+                self.held_jobs.extract_if(.., |(_, job)| Some(job.kind()) != self.held_kind)
             {
                 self.inputs.push((node, Input::JobDone(job.run(&MemoryDirectory::new()))));
             }
@@ -157,20 +158,24 @@ impl Cluster {
             self.held_saves.extend(write.snapshot.map(|snapshot| (index, snapshot)));
         }
         self.held_jobs.extend(jobs.into_iter().map(|job| (index, job)));
-        self.inputs.extend(send.into_iter().map(|it| (it.to.0 as usize - 1, Input::Peer(it))));
+        self.inputs.extend(
+            send.into_iter().map(|envelope| (envelope.to.0 as usize - 1, Input::Peer(envelope))),
+        );
         self.replies.extend(reply);
         self.events.extend(watch.into_iter().map(|(_, response)| response.event));
     }
 
     fn submit(&mut self, node: usize, request: impl Into<Request>) -> Ticket {
         self.last_ticket = self.last_ticket.next();
-        let (ticket, flow, caller) = (self.last_ticket, Flow::default(), Caller::Anonymous);
+        let ticket = self.last_ticket;
+        let flow = Flow::default();
+        let caller = Caller::Anonymous;
         self.inputs.push((node, Input::Call { ticket, flow, caller, request: request.into() }));
         ticket
     }
 
     fn reply(&self, ticket: Ticket) -> Option<Response> {
-        self.replies.iter().find(|it| it.0 == ticket).map(|it| it.1.clone())
+        self.replies.iter().find(|reply| reply.0 == ticket).map(|reply| reply.1.clone())
     }
 
     /// Returns the response, which must take at most a few steps.
@@ -188,7 +193,9 @@ impl Cluster {
     }
 
     fn watch(&mut self, request: WatchRequest) {
-        let (stream, flow, caller) = (Ticket(1_000), Flow::default(), Caller::Anonymous);
+        let stream = Ticket(1_000);
+        let flow = Flow::default();
+        let caller = Caller::Anonymous;
         self.inputs.push((0, Input::Watch { stream, flow, caller, request }));
         self.run(STEP * 4);
     }
@@ -211,159 +218,165 @@ impl Cluster {
 
 #[test]
 fn cold_read_delays_no_write_and_returns_its_value_to_the_cache() {
-    let mut it = Cluster { held_kind: Some(JobKind::Load), ..Cluster::new(1) };
-    it.nodes[0].0.state.config.limits.values.cache_bytes = 1_000;
-    let ticket = it.submit(0, Read::get("a".into()));
-    it.call(0, set("small")).unwrap();
-    assert_eq!((it.reply(ticket), it.get(0, "small")), (None, Ok(Some("value".into()))));
-    it.held_kind = None;
-    it.run(STEP * 4);
-    assert!(it.reply(ticket).unwrap().is_ok());
-    it.held_kind = Some(JobKind::Load);
-    assert_eq!(it.get(0, "a"), Ok(Some(large("a"))));
-    assert_eq!(it.nodes[0].0.store_status().values.misses, 1);
+    let mut cluster = Cluster { held_kind: Some(JobKind::Load), ..Cluster::new(1) };
+    cluster.nodes[0].0.state.config.limits.values.cache_bytes = 1_000;
+    let ticket = cluster.submit(0, Read::get("a".into()));
+    cluster.call(0, set("small")).unwrap();
+    assert_eq!((cluster.reply(ticket), cluster.get(0, "small")), (None, Ok(Some("value".into()))));
+    cluster.held_kind = None;
+    cluster.run(STEP * 4);
+    assert!(cluster.reply(ticket).unwrap().is_ok());
+    cluster.held_kind = Some(JobKind::Load);
+    assert_eq!(cluster.get(0, "a"), Ok(Some(large("a"))));
+    assert_eq!(cluster.nodes[0].0.store_status().values.misses, 1);
 
-    it.inputs.push((0, Input::Storage(StorageInput::CacheRoom(0))));
-    it.run(STEP);
-    assert_eq!(it.nodes[0].0.store().values().cached_bytes(), 0);
+    cluster.inputs.push((0, Input::Storage(StorageInput::CacheRoom(0))));
+    cluster.run(STEP);
+    assert_eq!(cluster.nodes[0].0.store().values().cached_bytes(), 0);
 }
 
 #[test]
 fn small_cold_read_does_not_wait_for_a_large_one() {
-    let mut it = Cluster { held_kind: Some(JobKind::Query), ..Cluster::new(1) };
+    let mut cluster = Cluster { held_kind: Some(JobKind::Query), ..Cluster::new(1) };
     let all = crate::api::Range::new(KeyRange::Prefix(Bytes::new()));
-    let list = it.submit(0, Read::Range(all));
-    assert_eq!((it.get(0, "b"), it.reply(list)), (Ok(Some(large("b"))), None));
+    let list = cluster.submit(0, Read::Range(all));
+    assert_eq!((cluster.get(0, "b"), cluster.reply(list)), (Ok(Some(large("b"))), None));
 }
 
 #[test]
 fn responses_of_a_stream_wait_in_order_behind_a_cold_value_and_delay_no_write() {
-    let mut it = Cluster { held_kind: Some(JobKind::WatchLoad), ..Cluster::new(1) };
-    it.watch_all();
-    it.call(0, put("a", "x")).unwrap();
-    it.call(0, set("small")).unwrap();
-    it.watch(WatchRequest::Progress { id: None });
-    assert_eq!(it.events, []);
-    it.held_kind = None;
-    it.run(STEP * 4);
+    let mut cluster = Cluster { held_kind: Some(JobKind::WatchLoad), ..Cluster::new(1) };
+    cluster.watch_all();
+    cluster.call(0, put("a", "x")).unwrap();
+    cluster.call(0, set("small")).unwrap();
+    cluster.watch(WatchRequest::Progress { id: None });
+    assert_eq!(cluster.events, []);
+    cluster.held_kind = None;
+    cluster.run(STEP * 4);
     let [
         WatchEvent::Changes { changes, .. },
         WatchEvent::Changes { .. },
         WatchEvent::Progress { .. },
-    ] = &it.events[..]
+    ] = &cluster.events[..]
     else {
-        panic!("{:?}", it.events);
+        panic!("{:?}", cluster.events);
     };
     assert_eq!(changes[0].previous.as_ref().unwrap().value, Some(large("a")));
 }
 
 #[test]
 fn corrupt_value_ends_a_watch_before_any_later_change_or_progress() {
-    let mut it = Cluster { held_kind: Some(JobKind::WatchLoad), ..Cluster::new(1) };
-    it.watch_all();
-    it.corrupt(0, 1);
-    it.call(0, put("a", "x")).unwrap();
-    it.call(0, set("small")).unwrap();
-    it.watch(WatchRequest::Progress { id: None });
-    it.held_kind = None;
-    it.run(SECOND);
-    assert_eq!(it.events, [WatchEvent::Ended { id: 1, error: Error::CorruptValue }]);
+    let mut cluster = Cluster { held_kind: Some(JobKind::WatchLoad), ..Cluster::new(1) };
+    cluster.watch_all();
+    cluster.corrupt(0, 1);
+    cluster.call(0, put("a", "x")).unwrap();
+    cluster.call(0, set("small")).unwrap();
+    cluster.watch(WatchRequest::Progress { id: None });
+    cluster.held_kind = None;
+    cluster.run(SECOND);
+    assert_eq!(cluster.events, [WatchEvent::Ended { id: 1, error: Error::CorruptValue }]);
 }
 
 #[test]
 fn save_that_ends_while_a_job_applies_is_not_lost() {
-    let mut it = Cluster { held_kind: Some(JobKind::Apply), holds_saves: true, ..Cluster::new(1) };
-    it.call(0, put("c", "c")).unwrap();
-    it.inputs.push((0, Input::Snapshot));
-    it.submit(0, compare("a", "a"));
-    it.run(STEP * 8);
-    assert_eq!((it.held_jobs.len(), it.held_saves.len()), (1, 1));
-    it.holds_saves = false;
-    it.run(STEP * 4);
-    it.held_kind = None;
-    it.run(STEP * 4);
-    assert_eq!(it.get(0, "done"), Ok(Some("yes".into())));
-    assert_eq!(it.nodes[0].0.store().values().cached_bytes(), 0);
+    let mut cluster =
+        Cluster { held_kind: Some(JobKind::Apply), holds_saves: true, ..Cluster::new(1) };
+    cluster.call(0, put("c", "c")).unwrap();
+    cluster.inputs.push((0, Input::Snapshot));
+    cluster.submit(0, compare("a", "a"));
+    cluster.run(STEP * 8);
+    assert_eq!((cluster.held_jobs.len(), cluster.held_saves.len()), (1, 1));
+    cluster.holds_saves = false;
+    cluster.run(STEP * 4);
+    cluster.held_kind = None;
+    cluster.run(STEP * 4);
+    assert_eq!(cluster.get(0, "done"), Ok(Some("yes".into())));
+    assert_eq!(cluster.nodes[0].0.store().values().cached_bytes(), 0);
 }
 
 /// fastetcd #14: a full disk could not even delete.
 #[test]
 fn slow_save_holds_back_only_puts_and_a_failed_one_holds_back_nothing() {
-    let mut it = Cluster { holds_saves: true, ..Cluster::new(1) };
-    (0..6).for_each(|number| _ = it.call(0, put(&format!("key {number}"), "x")).unwrap());
-    let waiting = it.submit(0, put("late", "x"));
-    it.call(0, Write::delete("a".into(), Condition::Any)).unwrap();
-    assert_eq!((it.reply(waiting), it.get(0, "b")), (None, Ok(Some(large("b")))));
+    let mut cluster = Cluster { holds_saves: true, ..Cluster::new(1) };
+    (0..6).for_each(|number| _ = cluster.call(0, put(&format!("key {number}"), "x")).unwrap());
+    let waiting = cluster.submit(0, put("late", "x"));
+    cluster.call(0, Write::delete("a".into(), Condition::Any)).unwrap();
+    assert_eq!((cluster.reply(waiting), cluster.get(0, "b")), (None, Ok(Some(large("b")))));
     let shortage = Shortage { missing_bytes: 1, is_deleting: false, spares: 0 };
-    it.inputs.push((0, StorageInput::CheckpointFailed(shortage).into()));
-    it.run(STEP * 8);
-    assert!(it.reply(waiting).unwrap().is_ok());
-    assert!(it.nodes[0].0.waits().waited_us[Wait::Checkpoint as usize] > 0);
+    cluster.inputs.push((0, StorageInput::CheckpointFailed(shortage).into()));
+    cluster.run(STEP * 8);
+    assert!(cluster.reply(waiting).unwrap().is_ok());
+    assert!(cluster.nodes[0].0.waits().waited_us[Wait::Checkpoint as usize] > 0);
 }
 
 #[test]
 fn long_save_only_slows_puts_while_there_is_memory_for_them() {
-    let mut it = Cluster { holds_saves: true, ..Cluster::new(1) };
-    it.call(0, put("c", "7 bytes")).unwrap();
-    let ticket = it.submit(0, put("d", "d"));
-    it.run(STEP * 8);
-    assert_eq!(it.reply(ticket), None);
-    it.run(SECOND);
-    assert!(it.reply(ticket).unwrap().is_ok());
+    let mut cluster = Cluster { holds_saves: true, ..Cluster::new(1) };
+    cluster.call(0, put("c", "7 bytes")).unwrap();
+    let ticket = cluster.submit(0, put("d", "d"));
+    cluster.run(STEP * 8);
+    assert_eq!(cluster.reply(ticket), None);
+    cluster.run(SECOND);
+    assert!(cluster.reply(ticket).unwrap().is_ok());
 }
 
 #[test]
 fn follower_stops_applying_at_the_limit_of_unsaved_values() {
-    let mut it = Cluster { holds_saves: true, ..Cluster::new(3) };
-    it.nodes[0].0.state.config.limits.values.dirty_bytes_max = u64::MAX;
-    (0..10).for_each(|number| _ = it.call(0, put(&format!("key {number}"), "x")).unwrap());
-    assert_eq!(it.nodes[1].0.store().len(), 2 + 7);
-    it.holds_saves = false;
-    it.run(SECOND);
-    assert_eq!(it.nodes[1].0.store().len(), 2 + 10);
+    let mut cluster = Cluster { holds_saves: true, ..Cluster::new(3) };
+    cluster.nodes[0].0.state.config.limits.values.dirty_bytes_max = u64::MAX;
+    (0..10).for_each(|number| _ = cluster.call(0, put(&format!("key {number}"), "x")).unwrap());
+    assert_eq!(cluster.nodes[1].0.store().len(), 2 + 7);
+    cluster.holds_saves = false;
+    cluster.run(SECOND);
+    assert_eq!(cluster.nodes[1].0.store().len(), 2 + 10);
 }
 
 #[test]
 fn nodes_repair_each_other_although_all_are_corrupt() {
-    let mut it = Cluster::new(3);
-    [(0, 1), (1, 1), (1, 2), (2, 2)].into_iter().for_each(|(node, file)| it.corrupt(node, file));
-    assert_eq!((it.get(0, "a"), it.get(0, "b")), (Err(Error::CorruptValue), Ok(Some(large("b")))));
+    let mut cluster = Cluster::new(3);
+    [(0, 1), (1, 1), (1, 2), (2, 2)]
+        .into_iter()
+        .for_each(|(node, file)| cluster.corrupt(node, file));
+    assert_eq!(
+        (cluster.get(0, "a"), cluster.get(0, "b")),
+        (Err(Error::CorruptValue), Ok(Some(large("b"))))
+    );
     // No client reads at the other nodes, so only the scrubber finds their corruption.
-    it.run(SECOND * 90);
+    cluster.run(SECOND * 90);
     for node in 0..3 {
         assert_eq!(
-            [it.get(node, "a"), it.get(node, "b")],
-            ["a", "b"].map(|it| Ok(Some(large(it))))
+            [cluster.get(node, "a"), cluster.get(node, "b")],
+            ["a", "b"].map(|key| Ok(Some(large(key))))
         );
-        assert_eq!(it.corrupt_files(node), 0);
+        assert_eq!(cluster.corrupt_files(node), 0);
     }
 }
 
 #[test]
 fn comparison_of_a_lost_value_waits_for_its_copy() {
-    let mut it = Cluster::new(3);
-    it.corrupt(0, 1);
-    let ticket = it.submit(0, compare("a", "a"));
-    it.run(SECOND);
-    assert!(it.reply(ticket).unwrap().is_ok());
-    assert_eq!(it.get(0, "done"), Ok(Some("yes".into())));
+    let mut cluster = Cluster::new(3);
+    cluster.corrupt(0, 1);
+    let ticket = cluster.submit(0, compare("a", "a"));
+    cluster.run(SECOND);
+    assert!(cluster.reply(ticket).unwrap().is_ok());
+    assert_eq!(cluster.get(0, "done"), Ok(Some("yes".into())));
 }
 
 #[test]
 fn node_that_no_copy_can_help_resyncs_only_once_a_quorum_does_not_need_it() {
-    let mut it = Cluster { held_kind: Some(JobKind::Scan), ..Cluster::new(3) };
-    it.corrupt(1, 1);
-    it.call(0, compare("a", "a")).unwrap();
-    it.call(0, put("a", "new")).unwrap();
-    it.call(0, Write::Compact { revision: it.nodes[0].0.store().revision() }).unwrap();
-    it.run(SECOND);
-    it.down = Some(2);
-    it.run(SECOND);
-    it.held_kind = None;
-    it.run(SECOND * 30);
-    assert_eq!((it.nodes[1].0.needs_resync(), it.corrupt_files(1)), (None, 1));
-    it.call(0, set("small")).expect("the corrupt node still stores the log");
-    it.down = None;
-    it.run(SECOND * 30);
-    assert!(it.nodes[1].0.needs_resync().is_some());
+    let mut cluster = Cluster { held_kind: Some(JobKind::Scan), ..Cluster::new(3) };
+    cluster.corrupt(1, 1);
+    cluster.call(0, compare("a", "a")).unwrap();
+    cluster.call(0, put("a", "new")).unwrap();
+    cluster.call(0, Write::Compact { revision: cluster.nodes[0].0.store().revision() }).unwrap();
+    cluster.run(SECOND);
+    cluster.down = Some(2);
+    cluster.run(SECOND);
+    cluster.held_kind = None;
+    cluster.run(SECOND * 30);
+    assert_eq!((cluster.nodes[1].0.needs_resync(), cluster.corrupt_files(1)), (None, 1));
+    cluster.call(0, set("small")).expect("the corrupt node still stores the log");
+    cluster.down = None;
+    cluster.run(SECOND * 30);
+    assert!(cluster.nodes[1].0.needs_resync().is_some());
 }

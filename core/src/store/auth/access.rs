@@ -183,7 +183,7 @@ impl Store {
             Read::Lease { keys: false, .. } => Ok(()),
             Read::Lease { id, keys: true } => user.lease(READ, leases, *id),
             Read::Leases => {
-                leases.by_id().iter().try_for_each(|it| user.lease(READ, leases, *it.0))
+                leases.by_id().iter().try_for_each(|lease| user.lease(READ, leases, *lease.0))
             }
             Read::Auth(AuthQuery::User(name))
             | Read::LeasePage { owner: OwnerFilter::Only(Some(name)), .. } => {

@@ -40,7 +40,8 @@ impl Auth {
             let User { password_hash, roles, .. } = user.clone();
             (name.clone(), UserRecord { password_hash, roles })
         });
-        let roles = self.roles.iter().map(|(name, it)| (name.clone(), it.permissions().to_vec()));
+        let roles =
+            self.roles.iter().map(|(name, role)| (name.clone(), role.permissions().to_vec()));
         AuthTables {
             token_key: self.token_key.clone(),
             revision: self.revision(),
@@ -63,8 +64,10 @@ impl Auth {
         let users = users.into_iter().map(|(name, UserRecord { password_hash, roles })| {
             (name, User { password_hash, password_revision: revision, roles })
         });
-        let roles = roles.into_iter().map(|(name, it)| (name, Arc::new(it.into())));
-        let (users, roles) = (Arc::new(users.collect()), Arc::new(roles.collect()));
+        let roles =
+            roles.into_iter().map(|(name, permissions)| (name, Arc::new(permissions.into())));
+        let users = Arc::new(users.collect());
+        let roles = Arc::new(roles.collect());
         let mut auth = Self { token_key: None, changes: revision - 1, users, roles, bcrypt_cost };
         token_key.map_or(Ok(()), |key| auth.enable(&key))?;
         if auth.size() > AUTH_BYTES_MAX { Err(AuthError::Full) } else { Ok(auth) }

@@ -60,8 +60,8 @@ impl From<Vec<Permission>> for Role {
         permissions.sort_by(|a, b| a.keys.start().cmp(b.keys.start()));
         permissions.shrink_to_fit();
         let all_but = |excluded| {
-            let included = permissions.iter().filter(|it| it.access != excluded);
-            Intervals::union(included.map(|it| &it.keys))
+            let included = permissions.iter().filter(|permission| permission.access != excluded);
+            Intervals::union(included.map(|permission| &permission.keys))
         };
         Self { readable: all_but(Access::Write), writable: all_but(Access::Read), permissions }
     }
@@ -81,7 +81,7 @@ impl Role {
     /// This role with `permission` added, in place of any other for the same range.
     pub(super) fn with(&self, permission: Permission) -> Self {
         let mut permissions = self.permissions.clone();
-        match permissions.iter_mut().find(|it| it.keys == permission.keys) {
+        match permissions.iter_mut().find(|granted| granted.keys == permission.keys) {
             Some(existing) => *existing = permission,
             None => permissions.push(permission),
         }
@@ -91,7 +91,7 @@ impl Role {
     /// This role without its permission for `keys`, or `None` if it has none.
     pub(super) fn without(&self, keys: &KeyRange) -> Option<Self> {
         let mut permissions = self.permissions.clone();
-        permissions.remove(permissions.iter().position(|it| it.keys == *keys)?);
+        permissions.remove(permissions.iter().position(|granted| granted.keys == *keys)?);
         Some(permissions.into())
     }
 }

@@ -56,7 +56,8 @@ fn store_with(permissions: &[(Access, KeyRange)]) -> Store {
     }
     change(&mut store, AuthChange::GrantRole { user: ROOT.into(), role: ROOT.into() });
     for (number, (access, keys)) in permissions.iter().cloned().enumerate() {
-        let (role, permission) = (Name::from(number.to_string()), Permission { access, keys });
+        let role = Name::from(number.to_string());
+        let permission = Permission { access, keys };
         change(&mut store, AuthChange::AddRole { role: role.clone() });
         change(&mut store, AuthChange::GrantPermission { role: role.clone(), permission });
         change(&mut store, AuthChange::GrantRole { user: "ann".into(), role });
@@ -81,7 +82,8 @@ fn range_needs_permissions_without_a_gap() {
 
 #[test]
 fn write_that_reveals_a_key_needs_read_access() {
-    let (mut store, ann) = (store_with(&[(Access::Write, between("a", "b"))]), user("ann"));
+    let mut store = store_with(&[(Access::Write, between("a", "b"))]);
+    let ann = user("ann");
     assert!(apply(&mut store, &ann, None, set("a", Condition::Any)).is_ok());
     assert_eq!(apply(&mut store, &ann, None, set("a", Condition::Absent)), Err(DENIED));
     assert_eq!(apply(&mut store, &ann, None, put("a", true, None)), Err(DENIED));
@@ -89,7 +91,8 @@ fn write_that_reveals_a_key_needs_read_access() {
 
 #[test]
 fn lease_needs_access_to_all_its_keys() {
-    let (mut store, ann) = (store_with(&[(Access::ReadWrite, between("a", "b"))]), user("ann"));
+    let mut store = store_with(&[(Access::ReadWrite, between("a", "b"))]);
+    let ann = user("ann");
     let id = LeaseId(7);
     apply(&mut store, &ann, None, Write::Grant { id: Some(id), ttl: 9 }).unwrap();
     apply(&mut store, &ann, None, put("a1", false, Some(id))).unwrap();
@@ -135,7 +138,8 @@ fn untrusted_client_gains_nothing_when_authentication_is_turned_off() {
 #[test]
 fn cached_response_reveals_nothing_to_a_forged_retry() {
     let permissions = [(Access::ReadWrite, between("a", "b")), (Access::Write, between("w", "x"))];
-    let (mut store, ann) = (store_with(&permissions), user("ann"));
+    let mut store = store_with(&permissions);
+    let ann = user("ann");
     apply(&mut store, &user(ROOT), Some(1), put("w", false, None)).unwrap();
     assert_eq!(apply(&mut store, &ann, Some(1), put("a", true, None)), Err(Error::SequencePassed));
 
@@ -152,7 +156,9 @@ fn cached_response_reveals_nothing_to_a_forged_retry() {
 #[test]
 fn watch_ends_before_the_first_change_after_a_revocation() {
     let mut store = store_with(&[(Access::Read, between("a", "b"))]);
-    let (mut watchers, limits, mut out) = (Watchers::default(), Limits::default(), Vec::new());
+    let mut watchers = Watchers::default();
+    let limits = Limits::default();
+    let mut out = Vec::new();
     let create = WatchRequest::Create { id: 1, watch: Watch::new(between("a", "b")) };
     watchers.on_request(
         (Ticket(0), Default::default(), user("ann")),

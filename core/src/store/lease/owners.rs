@@ -22,7 +22,8 @@ impl Lease {
 impl Leases {
     /// Each lease in the range of `selection`, with whether it is selected.
     fn scan(&self, selection: &OwnedLeases) -> impl Iterator<Item = (LeaseId, bool)> {
-        let range = self.by_id.iter_from(&selection.first).take_while(|it| *it.0 <= selection.last);
+        let range =
+            self.by_id.iter_from(&selection.first).take_while(|lease| *lease.0 <= selection.last);
         range.map(|(id, lease)| (*id, lease.belongs_to(selection.owner.as_ref())))
     }
 }
@@ -41,7 +42,8 @@ impl Store {
                 self.leases.owners.get(&owner.clone().map(Into::into)).copied().unwrap_or(0)
             }
         };
-        let (mut leases, mut next) = (Vec::<ListedLease>::new(), None);
+        let mut leases = Vec::<ListedLease>::new();
+        let mut next = None;
         for (id, lease) in self.leases.by_id.iter_after(after.as_ref()) {
             budget.spend(1)?;
             if matches!(filter, OwnerFilter::Only(owner) if !lease.belongs_to(owner.as_ref())) {
@@ -51,8 +53,8 @@ impl Store {
                 next = leases.last().map(|last| last.id);
                 break;
             }
-            let (remaining, owner) =
-                (self.leases.remaining(lease), lease.owner.as_deref().cloned());
+            let remaining = self.leases.remaining(lease);
+            let owner = lease.owner.as_deref().cloned();
             leases.push(ListedLease { id: *id, ttl: lease.ttl, remaining, owner });
         }
         Ok(LeasePage { revision: self.revision(), leases, next, count })

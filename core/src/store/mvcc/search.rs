@@ -34,7 +34,7 @@ impl Mvcc {
         let mut position = newest.position;
         loop {
             budget.spend(1)?;
-            let previous = self.history.get(&position).and_then(|it| it.previous.as_ref());
+            let previous = self.history.get(&position).and_then(|change| change.previous.as_ref());
             let Some(older) = previous.filter(|older| older.position >= from) else {
                 return Ok((position, previous));
             };
@@ -115,8 +115,8 @@ impl Mvcc {
         budget.spend_bytes(keys.size())?;
         let may_have_keys = |subtree: &Subtree| subtree.live > 0 || subtree.newest >= at;
         self.walk(keys, descending, may_have_keys, |newest| {
-            let version = self.version_at(newest, at, budget)?.filter(|it| it.is_live());
-            version.map_or(Ok(true), |it| visit(it, budget))
+            let version = self.version_at(newest, at, budget)?.filter(|version| version.is_live());
+            version.map_or(Ok(true), |version| visit(version, budget))
         })
     }
 
@@ -133,7 +133,8 @@ impl Mvcc {
         }
         let end = self.index.summary_before(keys.end().map(|end| Key::new(&end)).as_ref());
         let current = end.minus(self.index.summary_before(Some(&Key::new(keys.start()))));
-        let (mut created, mut deleted) = (0, 0);
+        let mut created = 0;
+        let mut deleted = 0;
         let mut changes = self.creations_and_deletions.iter_from(&at);
         for (_, version) in changes.by_ref().take(current.entries) {
             budget.spend(version.work())?;
@@ -167,7 +168,8 @@ impl Mvcc {
         let mut page =
             Page::new(range.limit.unwrap_or(u64::MAX), range.bytes_max.unwrap_or(u64::MAX));
         let is_key_order = range.sort_by == SortBy::Key;
-        let (mut count, mut selected) = (0, Vec::new());
+        let mut count = 0;
+        let mut selected = Vec::new();
         self.scan_while(
             &range.keys,
             at,
@@ -189,7 +191,7 @@ impl Mvcc {
         )?;
         if !is_key_order {
             let compared = selected.iter().filter(|_| range.sort_by == SortBy::Value);
-            let bytes: usize = compared.map(|it| it.value_bytes()).sum();
+            let bytes: usize = compared.map(|version| version.value_bytes()).sum();
             Error::check_size(SORTED_BYTES_MAX, bytes).map_err(ReadError::Failed)?;
             let passes = selected.len().checked_ilog2().unwrap_or(0) as usize;
             budget.spend(passes * (selected.len() / 2 + bytes / BYTES_PER_UNIT))?;
@@ -212,7 +214,8 @@ impl Mvcc {
                 }
             }
         }
-        let (items, more) = (page.items, page.is_cut);
+        let items = page.items;
+        let more = page.is_cut;
         if range.skip_count {
             count = items.len() as u64;
         } else if more && is_key_order {

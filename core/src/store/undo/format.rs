@@ -87,8 +87,8 @@ impl Record {
         reader: &mut ValueReader,
         block: &mut Vec<u8>,
     ) -> Result<(), CorruptFile> {
-        let (mut new, mut previous) =
-            (change.new.clone(), change.previous.clone().filter(|old| old.is_live()));
+        let mut new = change.new.clone();
+        let mut previous = change.previous.clone().filter(|old| old.is_live());
         previous
             .iter_mut()
             .chain([&mut new])

@@ -204,7 +204,8 @@ impl UndoHistory {
     /// freed. It may take `bytes_max`.
     pub(crate) fn next_write(&self, store: &Store, after: Revision, bytes_max: u64) -> UndoWrite {
         let settings = self.settings;
-        let (span, first_time) = (settings.retention / SPAN_DIVISOR, store.time_of(after.next()));
+        let span = settings.retention / SPAN_DIVISOR;
+        let first_time = store.time_of(after.next());
         let bytes_from = |revision| store.mvcc.history_bytes_from(revision);
         let is_complete = |last: Revision| {
             bytes_from(after) - bytes_from(last) >= settings.batch_bytes.min(bytes_max / 8)
@@ -213,7 +214,8 @@ impl UndoHistory {
         let last = store.first_revision(after.next(), is_complete).min(store.compact_revision());
 
         let merged_max = settings.merged_bytes.max(self.bytes / MERGED_DIVISOR).min(bytes_max / 4);
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         let newest_first = self.files.iter().rev().take_while(|_| after == self.written);
         for (index, file) in newest_first.enumerate() {
             if bytes + file.bytes > merged_max || store.time_of(last) - file.summary.after.1 > span
@@ -226,7 +228,8 @@ impl UndoHistory {
             bytes += file.bytes;
         }
         let merged = self.files[self.files.len() - count..].to_vec();
-        let (changes, after) = (store.mvcc.history().clone(), (after, store.time_of(after)));
+        let changes = store.mvcc.history().clone();
+        let after = (after, store.time_of(after));
         let values = store.values.clone();
         UndoWrite { changes, values, after, last, merged, bytes_max, settings }
     }

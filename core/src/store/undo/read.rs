@@ -45,7 +45,8 @@ impl<'a> UndoSource<'a> {
         let history = self.history.filter(|history| history.written >= store.mvcc.floor());
         let boundary = history.map_or(compacted, |history| history.written.min(compacted));
         let files = history.map_or(&[][..], UndoHistory::files);
-        let oldest = files.first().map(|it| it.summary.after).filter(|it| it.0 < boundary);
+        let oldest =
+            files.first().map(|file| file.summary.after).filter(|after| after.0 < boundary);
         Reader {
             oldest: oldest.unwrap_or_else(|| (boundary, store.time_of(boundary))),
             boundary,
@@ -145,8 +146,9 @@ impl Reader<'_> {
         let mut before = Position::after(end.min(self.boundary));
         while before > start && self.seek_before(before, budget)? {
             let rows = &self.keys().rows;
-            let found =
-                rows.iter().rposition(|it| it.mark.position < before && it.key.as_bytes() == key);
+            let found = rows
+                .iter()
+                .rposition(|row| row.mark.position < before && row.key.as_bytes() == key);
             let Some(index) = found else {
                 before = rows[0].mark.position;
                 // The group may have only a part of its first revision.
@@ -217,7 +219,7 @@ impl Reader<'_> {
         let Some(&group) = self.file().table.get(index) else { return Err(corrupt) };
         let keys = self.read(group.keys.shifted(group.shift), budget)?;
         let starts_right =
-            |keys: &Keys| keys.rows.first().is_some_and(|it| it.mark.position == group.first);
+            |keys: &Keys| keys.rows.first().is_some_and(|row| row.mark.position == group.first);
         let keys = postcard::from_bytes(&keys).ok().filter(starts_right).ok_or(corrupt)?;
         (self.group, self.records) = (Some((index, keys)), None);
         Ok(())
@@ -227,7 +229,8 @@ impl Reader<'_> {
     fn record(&mut self, row: usize, budget: &mut WorkBudget) -> Result<Record, ReadError> {
         let corrupt = ReadError::CorruptUndo(self.file().last);
         let (group, Keys { blocks, rows }) = self.group.as_ref().expect("a group is loaded");
-        let (index, offset) = (rows[row].block, rows[row].offset);
+        let index = rows[row].block;
+        let offset = rows[row].offset;
         if self.records.as_ref().is_none_or(|(loaded, _)| *loaded != index) {
             let Some(block) = blocks.get(index) else { return Err(corrupt) };
             let block = block.shifted(self.file().table[*group].shift);

@@ -45,7 +45,8 @@ impl Fixture {
         self.write(Write::Compact { revision: self.store.revision() });
         while self.history.written() < self.store.revision() {
             let write = self.history.next_write(&self.store, self.history.written(), u64::MAX);
-            let (mut bytes, mut tasks) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut tasks = Vec::new();
             let mut sink = |block: &[u8]| {
                 bytes.extend(block);
                 Ok(())
@@ -67,7 +68,8 @@ impl Fixture {
     }
 
     fn reopen(&mut self) {
-        let (names, mut tasks) = (self.files.keys().copied(), Vec::new());
+        let names = self.files.keys().copied();
+        let mut tasks = Vec::new();
         self.history = UndoHistory::open(self.history.settings, names, &self.files, &mut tasks);
         self.history.follow(&self.store, Index(1), true, &mut tasks);
         self.remove(tasks);
@@ -79,8 +81,8 @@ impl Fixture {
 
     fn changes(&self, since: Option<Moment>) -> Result<ChangePage, ReadError> {
         let query = ChangeQuery::new(KeyRange::Prefix(Bytes::new()), since);
-        let (query, budget) =
-            (ChangeQuery { previous: true, ..query }, &mut WorkBudget::new(usize::MAX));
+        let query = ChangeQuery { previous: true, ..query };
+        let budget = &mut WorkBudget::new(usize::MAX);
         self.store.changes(self.source(), &query, &Limits::default(), budget)
     }
 
@@ -105,43 +107,45 @@ impl Fixture {
 
 /// Three files with one change each, which end with revisions 2, 3 and 4.
 fn with_three_files() -> Fixture {
-    let mut it = Fixture::new(|it| UndoSettings { merged_bytes: 0, ..it });
+    let mut fixture = Fixture::new(|settings| UndoSettings { merged_bytes: 0, ..settings });
     for value in ["a", "b", "c"] {
-        it.set("key", value);
-        it.compact();
+        fixture.set("key", value);
+        fixture.compact();
     }
-    it
+    fixture
 }
 
 #[test]
 fn changes_are_the_same_after_a_compaction_and_a_restart() {
-    let mut it = Fixture::new(|it| UndoSettings { block_bytes: 100, batch_bytes: 1_000, ..it });
-    (0..40).for_each(|number| it.set(&format!("key-{}", number % 7), number.to_string()));
+    let mut fixture =
+        Fixture::new(|settings| UndoSettings { block_bytes: 100, batch_bytes: 1_000, ..settings });
+    (0..40).for_each(|number| fixture.set(&format!("key-{}", number % 7), number.to_string()));
     let moments = [Moment::Revision(Revision(1)), Moment::Time(UnixTime(20))];
-    let read_all = |it: &Fixture| moments.map(|at| it.changes(Some(at)).unwrap());
-    let before = read_all(&it).map(|page| ChangePage { oldest: Revision(1), ..page });
-    it.compact();
-    it.reopen();
-    assert!(it.history.files().len() > 1);
-    assert_eq!((read_all(&it), before[1].since), (before, Revision(20)));
+    let read_all = |fixture: &Fixture| moments.map(|at| fixture.changes(Some(at)).unwrap());
+    let before = read_all(&fixture).map(|page| ChangePage { oldest: Revision(1), ..page });
+    fixture.compact();
+    fixture.reopen();
+    assert!(fixture.history.files().len() > 1);
+    assert_eq!((read_all(&fixture), before[1].since), (before, Revision(20)));
 }
 
 #[test]
 fn main_loop_reads_no_file() {
-    let it = with_three_files();
-    let source = UndoSource { directory: None, ..it.source() };
-    assert_eq!(it.versions(source, None), Err(ReadError::OverBudget));
+    let fixture = with_three_files();
+    let source = UndoSource { directory: None, ..fixture.source() };
+    assert_eq!(fixture.versions(source, None), Err(ReadError::OverBudget));
 }
 
 #[test]
 fn any_flipped_bit_fails_the_read_or_ends_the_run_at_startup() {
     let intact = with_three_files().files[&Revision(3)].to_vec();
     for bit in 0..intact.len() * 8 {
-        let (mut it, mut bytes) = (with_three_files(), intact.clone());
+        let mut fixture = with_three_files();
+        let mut bytes = intact.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        it.files.insert(Revision(3), bytes.into());
-        it.reopen();
-        let found = it.changes(None).map(|page| (page.oldest.0, page.changes.len()));
+        fixture.files.insert(Revision(3), bytes.into());
+        fixture.reopen();
+        let found = fixture.changes(None).map(|page| (page.oldest.0, page.changes.len()));
         assert!(
             [Ok((3, 1)), Err(ReadError::CorruptUndo(Revision(3)))].contains(&found),
             "bit {bit}"
@@ -152,72 +156,74 @@ fn any_flipped_bit_fails_the_read_or_ends_the_run_at_startup() {
 #[test]
 fn missing_file_ends_the_run_and_the_answer_says_where() {
     for (missing, left) in [(2, 2), (3, 1), (4, 0)] {
-        let mut it = with_three_files();
-        it.files.remove(&Revision(missing));
-        it.reopen();
+        let mut fixture = with_three_files();
+        fixture.files.remove(&Revision(missing));
+        fixture.reopen();
         let compacted = Error::Compacted { compact_revision: Revision(missing) };
-        assert_eq!(it.changes(Some(Moment::Revision(Revision(1)))), Err(compacted.into()));
-        assert_eq!((it.oldest(), it.files.len()), (missing, left));
+        assert_eq!(fixture.changes(Some(Moment::Revision(Revision(1)))), Err(compacted.into()));
+        assert_eq!((fixture.oldest(), fixture.files.len()), (missing, left));
     }
 }
 
 #[test]
 fn merged_file_that_a_crash_has_brought_back_is_no_gap() {
-    let mut it = with_three_files();
-    it.history.settings.merged_bytes = 2 * it.history.files()[2].bytes();
-    let leftover = it.files[&Revision(4)].clone();
-    it.set("key", "d");
-    it.compact();
-    assert_eq!(Vec::from_iter(it.files.keys().map(|last| last.0)), [2, 5]);
-    it.files.insert(Revision(4), leftover);
-    it.reopen();
-    assert_eq!((it.oldest(), it.files.len()), (1, 2));
+    let mut fixture = with_three_files();
+    fixture.history.settings.merged_bytes = 2 * fixture.history.files()[2].bytes();
+    let leftover = fixture.files[&Revision(4)].clone();
+    fixture.set("key", "d");
+    fixture.compact();
+    assert_eq!(Vec::from_iter(fixture.files.keys().map(|last| last.0)), [2, 5]);
+    fixture.files.insert(Revision(4), leftover);
+    fixture.reopen();
+    assert_eq!((fixture.oldest(), fixture.files.len()), (1, 2));
 }
 
 #[test]
 fn files_of_another_directory_are_not_accepted() {
-    let mut it = with_three_files();
-    it.history.settings.incarnation.0 += 1;
-    it.reopen();
-    assert_eq!((it.oldest(), it.files.len()), (4, 0));
+    let mut fixture = with_three_files();
+    fixture.history.settings.incarnation.0 += 1;
+    fixture.reopen();
+    assert_eq!((fixture.oldest(), fixture.files.len()), (4, 0));
 }
 
 #[test]
 fn frequent_compactions_leave_few_files_and_copy_each_change_a_few_times() {
-    let mut it = Fixture::new(|it| it);
+    let mut fixture = Fixture::new(|settings| settings);
     for number in 0..2_000 {
-        it.set("key", number.to_string());
-        it.compact();
+        fixture.set("key", number.to_string());
+        fixture.compact();
     }
-    assert!(it.files.len() <= 12 && it.written_bytes < 12 * it.history.bytes());
-    assert_eq!(it.changes(None).unwrap().changes[0].item.value, Some("0".into()));
+    assert!(fixture.files.len() <= 12 && fixture.written_bytes < 12 * fixture.history.bytes());
+    assert_eq!(fixture.changes(None).unwrap().changes[0].item.value, Some("0".into()));
 }
 
 #[test]
 fn change_goes_within_a_sixteenth_after_the_retention() {
-    let mut it = Fixture::new(|it| it);
+    let mut fixture = Fixture::new(|settings| settings);
     for _ in 0..100 {
-        it.time.0 += HOUR_US / 4;
-        it.set("key", "");
-        it.compact();
+        fixture.time.0 += HOUR_US / 4;
+        fixture.set("key", "");
+        fixture.compact();
         let mut tasks = Vec::new();
-        it.history.expire(&it.store, it.time, &mut tasks);
-        it.remove(tasks);
+        fixture.history.expire(&fixture.store, fixture.time, &mut tasks);
+        fixture.remove(tasks);
     }
-    let age = it.time - it.changes(None).unwrap().replaced_at;
+    let age = fixture.time - fixture.changes(None).unwrap().replaced_at;
     assert!((Duration::from_mins(15 * 60 + 45)..=Duration::from_hours(17)).contains(&age));
 }
 
 #[test]
 fn search_for_a_deleted_key_pauses_and_then_finds_all_its_versions() {
-    let mut it = Fixture::new(|it| UndoSettings { block_bytes: 1, scanned_blocks_max: 5, ..it });
-    it.set("key", "old");
-    it.write(Write::delete("key".into(), Condition::Any));
-    (0..20).for_each(|_| it.set("other", ""));
-    it.compact();
-    let (mut before, mut pages) = (None, Vec::new());
+    let mut fixture =
+        Fixture::new(|settings| UndoSettings { block_bytes: 1, scanned_blocks_max: 5, ..settings });
+    fixture.set("key", "old");
+    fixture.write(Write::delete("key".into(), Condition::Any));
+    (0..20).for_each(|_| fixture.set("other", ""));
+    fixture.compact();
+    let mut before = None;
+    let mut pages = Vec::new();
     while before.is_some() || pages.is_empty() {
-        let page = it.versions(it.source(), before).unwrap();
+        let page = fixture.versions(fixture.source(), before).unwrap();
         pages.push(Vec::from_iter(page.items.iter().map(|item| item.mod_revision.0)));
         before = page.next;
     }
@@ -228,15 +234,15 @@ fn search_for_a_deleted_key_pauses_and_then_finds_all_its_versions() {
 #[test]
 fn replaced_value_costs_only_what_differs() {
     let bytes_of = |count: usize| {
-        let mut it = Fixture::new(|it| UndoSettings { block_bytes: 1, ..it });
+        let mut fixture = Fixture::new(|settings| UndoSettings { block_bytes: 1, ..settings });
         let mut value =
-            Vec::from_iter((0..4_000_u32).map(|it| crate::checksum::crc32(it, b"x") as u8));
+            Vec::from_iter((0..4_000_u32).map(|number| crate::checksum::crc32(number, b"x") as u8));
         for index in 0..count {
             value[index * 100] ^= 1;
-            it.set("key", value.clone());
+            fixture.set("key", value.clone());
         }
-        it.compact();
-        it.history.bytes()
+        fixture.compact();
+        fixture.history.bytes()
     };
     assert!(bytes_of(2) - bytes_of(1) < 4_400);
 }

@@ -60,7 +60,8 @@ impl UndoWrite {
         directory: &dyn UndoDirectory,
         sink: Sink<'_>,
     ) -> Result<UndoFile, UndoFailure> {
-        let (mut writer, mut table) = (BlockWriter::new(sink, self.bytes_max), Vec::new());
+        let mut writer = BlockWriter::new(sink, self.bytes_max);
+        let mut table = Vec::new();
         let mut after = None;
         for file in &self.merged {
             if let Some(groups) = copy(file, directory, &mut writer)? {
@@ -87,11 +88,15 @@ impl UndoWrite {
     ) -> Result<(), UndoFailure> {
         let reader = &mut ValueReader::default();
         let changes = self.changes.iter_from(&Position::after(self.after.0));
-        let mut changes = changes.take_while(|it| it.0.revision <= self.last).peekable();
-        let (mut keys, mut key_bytes, mut records) = (Keys::default(), 0, Vec::new());
+        let mut changes = changes.take_while(|change| change.0.revision <= self.last).peekable();
+        let mut keys = Keys::default();
+        let mut key_bytes = 0;
+        let mut records = Vec::new();
         while let Some((&position, change)) = changes.next() {
-            let (key, mark) = (&change.new.key, Mark { position, time: change.new.stamp.time });
-            let (block, offset) = (keys.blocks.len(), records.len());
+            let key = &change.new.key;
+            let mark = Mark { position, time: change.new.stamp.time };
+            let block = keys.blocks.len();
+            let offset = records.len();
             keys.rows.push(Row { key: key.clone(), mark, block, offset });
             key_bytes += ROW_BYTES + key.as_bytes().len();
             Record::append(change, &self.values, reader, &mut records)
@@ -118,7 +123,8 @@ fn copy(
     directory: &dyn UndoDirectory,
     writer: &mut BlockWriter<'_>,
 ) -> Result<Option<Vec<Group>>, NoSpace> {
-    let (table, shift) = (file.summary.table, writer.length());
+    let table = file.summary.table;
+    let shift = writer.length();
     let Some(source) = directory.open(file.last()) else { return Ok(None) };
     let Ok(mut groups) = table.decode::<Vec<Group>>(&*source) else { return Ok(None) };
     groups.iter_mut().for_each(|group| group.shift += shift);

@@ -36,7 +36,8 @@ impl Stream {
     /// What a response with these changes needs, if it is not going to wait.
     fn demand(&self, ticket: Ticket, changes: &[Draft]) -> Demand {
         let bytes = size_of_all(changes) + 2 * (1 + changes.len()) * Item::OVERHEAD_BYTES;
-        let (holder, flow) = (Holder::Changes(ticket), self.flow);
+        let holder = Holder::Changes(ticket);
+        let flow = self.flow;
         Demand { holder, flow, bytes, revision_bytes: 0, may_wait: false }
     }
 
@@ -73,7 +74,8 @@ impl Stream {
     ) -> Option<(Vec<Draft>, Position)> {
         let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
         let end = if self.large.is_some() { Position::after(watcher.next.revision) } else { end };
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         let (next, work) =
             watcher.find_changes(store, watcher.next..end, limits, |position, change| {
                 bytes += change.size();
@@ -107,8 +109,8 @@ impl Stream {
         out: &mut Responses,
     ) -> Option<Position> {
         if let Some(LargeRevision::Measuring { next, bytes }) = self.large {
-            self.measure(next, bytes, store, limits, |it| {
-                accounts.encoded_bytes(ticket, &it.change, it.cold_bytes())
+            self.measure(next, bytes, store, limits, |change| {
+                accounts.encoded_bytes(ticket, &change.change, change.cold_bytes())
             });
             return None;
         }
@@ -170,7 +172,8 @@ impl Watchers {
 
     /// Adds the changes at the shared cursor to the batches of the synced watches.
     fn advance_cursor(&mut self, store: &Store, limits: &Limits) {
-        let (mut work, mut matches) = (0, Vec::new());
+        let mut work = 0;
+        let mut matches = Vec::new();
         for (position, change) in store.mvcc.history().iter_from(&self.cursor) {
             // Stopping within a revision makes its watches lag, so that is put off.
             if work >= limits.watch_work_max * if position.sub == 0 { 1 } else { 2 } {
@@ -189,7 +192,8 @@ impl Watchers {
                 let is_sending_pieces = matches!(stream.large, Some(LargeRevision::Sending));
                 let can_send = stream.can_send(limits) && !is_sending_pieces;
                 let watcher = stream.watchers.get_mut(&id).expect("an indexed watch exists");
-                let (keys, key) = (&watcher.watch.keys, change.new.key.as_bytes());
+                let keys = &watcher.watch.keys;
+                let key = change.new.key.as_bytes();
                 let check = check_work(keys, key);
                 // A comparison for which this dispatch has no time is left to the watch's own turn.
                 let must_lag = is_crowded || (check > 0 && work >= 2 * limits.watch_work_max);
@@ -220,7 +224,8 @@ impl Watchers {
     fn fall_behind(&mut self, (ticket, id): WatcherId, revision: Revision, limits: &Limits) {
         let stream = self.streams.get_mut(&ticket).expect("the watch exists");
         let watcher = stream.watchers.get_mut(&id).expect("the watch exists");
-        let (start, taken) = (Position::start_of(revision), truncate(&mut watcher.batch, revision));
+        let start = Position::start_of(revision);
+        let taken = truncate(&mut watcher.batch, revision);
         watcher.next = if taken > 0 { start } else { watcher.next.max(start) };
         watcher.is_lagging = true;
         self.index.remove(&watcher.watch.keys, (ticket, id));
@@ -283,7 +288,8 @@ impl Watchers {
         out: &mut Responses,
     ) -> Option<usize> {
         let stream = self.streams.get_mut(&ticket).filter(|stream| stream.can_send(limits))?;
-        let (id, end) = (stream.next_lagging()?, Position::after(self.cursor.last_revision()));
+        let id = stream.next_lagging()?;
+        let end = Position::after(self.cursor.last_revision());
         stream.turn = id;
         if stream.watchers[&id].is_compacted(store) {
             let event = WatchEvent::Compacted { id, compact_revision: store.compact_revision() };

@@ -38,7 +38,7 @@ impl Draft {
 
     /// The lengths of the new value and of the previous one, or 0 for one that is not cold.
     pub(super) fn cold_bytes(&self) -> [usize; 2] {
-        self.cold.as_ref().map_or([0; 2], |cold| cold.map(|it| it.map_or(0, Handle::len)))
+        self.cold.as_ref().map_or([0; 2], |cold| cold.map(|handle| handle.map_or(0, Handle::len)))
     }
 
     /// What [`KeyChange::size`] will be.
@@ -102,7 +102,9 @@ pub(crate) struct WatchLoad(pub(super) Vec<(Ticket, Vec<Held>)>);
 impl WatchLoad {
     /// Reads the cold values. Blocks. Streams share a value that they all need.
     pub(crate) fn run(&mut self, reader: &mut ValueReader) -> Result<(), CorruptFile> {
-        let (mut known, mut result, mut origin) = (BTreeMap::new(), Ok(()), None);
+        let mut known = BTreeMap::new();
+        let mut result = Ok(());
+        let mut origin = None;
         for (_, responses) in &mut self.0 {
             let filled = responses.iter_mut().try_for_each(|held| {
                 // The numbers of values and files have a new meaning after a leader's snapshot.

@@ -111,7 +111,8 @@ impl<T: Copy + Ord> RangeIndex<T> {
 
     /// Calls `visit` for each value whose range contains `key`, or [may do so](check_work).
     pub(super) fn for_each_candidate(&mut self, key: &Key, mut visit: impl FnMut(T)) {
-        let (short, mut waste) = (cut(key.as_bytes()).map(Key::new), self.recent.len());
+        let short = cut(key.as_bytes()).map(Key::new);
+        let mut waste = self.recent.len();
         let mut found = |values: &BTreeSet<T>| {
             waste += usize::from(values.is_empty());
             values.iter().for_each(|value| visit(*value));
@@ -182,7 +183,8 @@ mod tests {
 
     #[test]
     fn keeps_no_long_bound() {
-        let (mut index, long) = (RangeIndex::default(), Bytes::from("k".repeat(10_000)));
+        let mut index = RangeIndex::default();
+        let long = Bytes::from("k".repeat(10_000));
         index.insert(&KeyRange::Key(long.clone()), 0);
         index.insert(&KeyRange::Prefix(long.clone()), 1);
         index.insert(&KeyRange::Between { start: "a".into(), end: long }, 2);
@@ -202,7 +204,8 @@ mod tests {
             let random = rng.next_u32().to_le_bytes().map(|byte| [0, 1, 2, 255][byte as usize % 4]);
             Bytes::from([prefix, &random[..1 + rng.next_u32() as usize % 3]].concat())
         };
-        let (mut index, mut ranges) = (RangeIndex::default(), BTreeMap::new());
+        let mut index = RangeIndex::default();
+        let mut ranges = BTreeMap::new();
         for value in 0..400_usize {
             let keys = match value % 4 {
                 0 => KeyRange::Key(key()),
@@ -217,9 +220,12 @@ mod tests {
             {
                 index.remove(&keys, value / 2);
             }
-            let (probe, mut found) = (key(), Vec::new());
+            let probe = key();
+            let mut found = Vec::new();
             index.for_each_candidate(&Key::new(&probe), |value| found.push(value));
-            found.retain(|it| check_work(&ranges[it], &probe) == 0 || ranges[it].contains(&probe));
+            found.retain(|watch| {
+                check_work(&ranges[watch], &probe) == 0 || ranges[watch].contains(&probe)
+            });
             found.sort_unstable();
             let expected = ranges.iter().filter(|(_, keys)| keys.contains(&probe));
             assert_eq!(found, expected.map(|(value, _)| *value).collect::<Vec<_>>());

@@ -42,8 +42,8 @@ impl Stream {
         store: &Store,
         out: &mut Responses,
     ) {
-        let (revision, event) =
-            (store.revision(), |changes| WatchEvent::Changes { id, changes, partial });
+        let revision = store.revision();
+        let event = |changes| WatchEvent::Changes { id, changes, partial };
         if drafts.iter().all(|draft| draft.cold.is_none()) {
             let changes = drafts.into_iter().map(|draft| draft.change).collect();
             return self.send(stream, revision, event(changes), out);
@@ -77,7 +77,8 @@ impl Watchers {
 
     /// The responses for another job, if there are any and fewer than `jobs_max` are running.
     pub(crate) fn start_load(&mut self, jobs_max: usize) -> Option<WatchLoad> {
-        let (mut streams, mut bytes) = (Vec::new(), 0);
+        let mut streams = Vec::new();
+        let mut bytes = 0;
         while self.loads < jobs_max
             && bytes < LOAD_BYTES
             && let Some((ticket, ())) = self.awaiting_load.pop()

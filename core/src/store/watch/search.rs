@@ -29,7 +29,8 @@ impl Watcher {
         limits: &Limits,
         visit: impl FnMut(Position, Draft) -> Position,
     ) -> (Position, usize) {
-        let (history, turn_work) = (store.mvcc.history(), TURN_WORK_MAX.min(limits.watch_work_max));
+        let history = store.mvcc.history();
+        let turn_work = TURN_WORK_MAX.min(limits.watch_work_max);
         let allowed = (4 * self.search.exceeded).max(turn_work / 8).min(limits.watch_work_max);
         let mut budget = WorkBudget::new(allowed);
         // The index may have lost the keys that were deleted at the floor.
@@ -49,7 +50,8 @@ impl Watcher {
             }
             self.search.exceeded = allowed.max(1);
         }
-        let changes = history.iter_from(&positions.start).map(|(_, it)| (it, it.new.work()));
+        let changes =
+            history.iter_from(&positions.start).map(|(_, change)| (change, change.new.work()));
         let (next, work) = self.visit_all(changes, &store.values, positions.end, turn_work, visit);
         (next, budget.spent() + work)
     }
@@ -63,7 +65,8 @@ impl Watcher {
         work_max: usize,
         mut visit: impl FnMut(Position, Draft) -> Position,
     ) -> (Position, usize) {
-        let (mut work, mut stop) = (0, end);
+        let mut work = 0;
+        let mut stop = end;
         for (change, cost) in changes {
             let position = change.new.position;
             if position >= stop || work >= work_max {

@@ -86,7 +86,8 @@ impl Watcher {
 
     /// Whether the history that this watch needs next has been freed.
     pub(super) fn is_compacted(&self, store: &Store) -> bool {
-        let (revision, floor) = (self.next.revision, store.mvcc.floor());
+        let revision = self.next.revision;
+        let floor = store.mvcc.floor();
         revision < floor || (revision == floor && self.wants_previous(revision))
     }
 

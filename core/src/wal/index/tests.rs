@@ -24,7 +24,8 @@ impl Written {
         let owner = Owner { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
         let mut wal = Wal::resume(owner, SALT, SEGMENT_BYTES, &Replayed::default());
         let (segments, index, entries) = Default::default();
-        let (mut log, mut term) = (Self { segments, first_live: 1, index, entries }, 1);
+        let mut log = Self { segments, first_live: 1, index, entries };
+        let mut term = 1;
         for time in 0..40 {
             let replaced = (rng.next_u32() as usize % 12).saturating_sub(7).min(log.entries.len());
             term += u64::from(replaced > 0);
@@ -93,8 +94,9 @@ fn reads_skip_replaced_entries_before_and_after_a_restart() {
     for seed in 0..200 {
         let log = Written::new(&mut Pcg32::seed_from_u64(seed));
         let (scanned, terms) = log.restart();
-        let mut ids =
-            Vec::from_iter((1..).zip(&log.entries).map(|(at, it)| EntryId::new(it.term.0, at)));
+        let mut ids = Vec::from_iter(
+            (1..).zip(&log.entries).map(|(at, entry)| EntryId::new(entry.term.0, at)),
+        );
         ids.dedup_by_key(|id| id.term);
         assert_eq!((&scanned, terms[0], &terms[1..]), (&log.index, EntryId::default(), &ids[..]));
         for after in 0..log.entries.len() {
@@ -113,7 +115,8 @@ fn corruption_to_a_retired_segment_never_yields_a_wrong_entry() {
         let rng = &mut Pcg32::seed_from_u64(seed);
         let mut log = Written::new(rng);
         let number = 1 + rng.next_u64() % (log.first_live - 1);
-        let (segment, at) = (log.segments.get_mut(&number).unwrap(), rng.next_u32() as usize % 512);
+        let segment = log.segments.get_mut(&number).unwrap();
+        let at = rng.next_u32() as usize % 512;
         match seed % 3 {
             0 => segment[at] ^= 1,
             1 => segment.truncate(at),
@@ -137,8 +140,8 @@ fn corruption_to_a_retired_segment_never_yields_a_wrong_entry() {
 fn retired_segments_are_kept_as_far_as_they_are_needed_and_fit() {
     let log = Written::new(&mut Pcg32::seed_from_u64(1));
     let retain = |after, bytes_max| {
-        let (mut index, retention) =
-            (log.index.clone(), LogRetention { after, bytes_max, ..LogRetention::ALL });
+        let mut index = log.index.clone();
+        let retention = LogRetention { after, bytes_max, ..LogRetention::ALL };
         (index.retain(log.first_live, retention, SEGMENT_BYTES), index.start())
     };
     assert_eq!(retain(Index(0), u64::MAX), (1, Index(0)));

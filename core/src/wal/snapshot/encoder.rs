@@ -74,7 +74,8 @@ impl Encoder {
             crc: None,
             bytes: Vec::with_capacity(capacity),
         };
-        let (mut buffer, reader) = (Vec::new(), &mut ValueReader::default());
+        let mut buffer = Vec::new();
+        let reader = &mut ValueReader::default();
         for _ in 0..(self.limit / self.block_bytes()).saturating_add(2) {
             let checkpoint = &self.checkpoints[block];
             block += 1;

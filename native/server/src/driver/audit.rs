@@ -36,7 +36,7 @@ impl Audit {
     /// Whether a request runs to its end even if its client has gone, so that the log gets its
     /// outcome. A write does not: it could take effect after a later write of that client.
     pub(super) fn must_finish(&self, ticket: Ticket) -> bool {
-        self.0.get(&ticket).is_some_and(|it| !it.is_write)
+        self.0.get(&ticket).is_some_and(|request| !request.is_write)
     }
 
     /// Logs a change that took effect or may have. Logging refusals too would let anyone flood the
@@ -66,7 +66,8 @@ fn describe(request: &Request) -> Option<String> {
         Request::Write { write: Write::Raise(alarm), .. } => format!("raise alarm {alarm}"),
         Request::Write { write: Write::Disarm(alarm), .. } => format!("disarm alarm {alarm}"),
         Request::Write { write: Write::RevokeOwned(it), .. } => {
-            let owner = it.owner.as_ref().map_or("no owner".into(), |it| format!("owner {it:?}"));
+            let owner =
+                it.owner.as_ref().map_or("no owner".into(), |name| format!("owner {name:?}"));
             format!("revoke the leases from {} to {} with {owner}", it.first, it.last)
         }
         Request::Change { change, dry_run: false } => match change {

@@ -94,7 +94,9 @@ impl Batcher {
             // again.
             (self.in_flight, self.expected) = (0, 0);
         }
-        let (mut taken, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let mut taken = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
         while count < BATCH_SIZE
             && bytes < BATCH_BYTES_MAX
             && let Some((_, (requests, charged))) = self.queue.pop()
@@ -147,7 +149,8 @@ mod tests {
 
     /// A batcher with `count` requests in flight.
     fn with_in_flight(count: u64) -> (Batcher, Instant) {
-        let (mut batcher, now) = (Batcher::default(), Instant(1_000_000));
+        let mut batcher = Batcher::default();
+        let now = Instant(1_000_000);
         batcher.add(now, writes(count));
         assert_eq!(released(&mut batcher, now), count as usize);
         (batcher, now)
@@ -159,7 +162,8 @@ mod tests {
 
     #[test]
     fn single_client_is_never_delayed() {
-        let (mut batcher, mut now) = (Batcher::default(), Instant(1_000_000));
+        let mut batcher = Batcher::default();
+        let mut now = Instant(1_000_000);
         for pause in [0, 100, 5_000] {
             now = now + Duration::from_micros(pause);
             batcher.add(now, writes(1));

@@ -58,7 +58,8 @@ impl Reservation {
     ) -> bool {
         account.connection().record_traffic(bytes);
         let bytes_max = share_max(account.budget().capacity());
-        let is_usable = |it: &mut Charge| purposes.contains(&it.purpose()) && it.try_grow_to(bytes);
+        let is_usable =
+            |charge: &mut Charge| purposes.contains(&charge.purpose()) && charge.try_grow_to(bytes);
         if bytes > bytes_max {
             // The wait fails at once.
             self.charge = None;
@@ -67,7 +68,9 @@ impl Reservation {
             self.charge = purposes.iter().find_map(|purpose| account.try_charge(*purpose, bytes));
         }
         if let (None, true, [.., purpose]) = (&self.charge, demand.may_wait, purposes) {
-            let (account, purpose, inbox) = (account.clone(), *purpose, inbox.clone());
+            let account = account.clone();
+            let purpose = *purpose;
+            let inbox = inbox.clone();
             self.waiting.insert(JoinSet::new()).spawn(async move {
                 // The result may have grown by the time that it is built again.
                 let charge =
@@ -150,8 +153,10 @@ impl Clients {
     /// Keeps the result of a wait for the replica's next reservation.
     pub(super) fn on_room(&mut self, holder: Holder, charge: Option<Charge>) {
         let reservation = match holder {
-            Holder::Reply(ticket) => self.requests.get_mut(&ticket).map(|(.., it)| it),
-            Holder::Changes(ticket) => self.streams.get_mut(&ticket).map(|it| &mut it.reservation),
+            Holder::Reply(ticket) => self.requests.get_mut(&ticket).map(|(.., charge)| charge),
+            Holder::Changes(ticket) => {
+                self.streams.get_mut(&ticket).map(|stream| &mut stream.reservation)
+            }
         };
         if let Some(reservation) = reservation {
             reservation.charge = charge;
@@ -167,8 +172,8 @@ impl Accounts for Clients {
                     return true;
                 };
                 let Some((request, format)) = responder.payer() else { return true };
-                let (bytes, purposes) =
-                    (format.memory(demand), [request.purpose(), Purpose::Reply]);
+                let bytes = format.memory(demand);
+                let purposes = [request.purpose(), Purpose::Reply];
                 let purposes = &purposes[usize::from(bytes > SHORT_REPLY_BYTES_MAX)..];
                 reservation.reserve(request.account(), purposes, bytes, demand, &self.inbox)
             }
@@ -187,14 +192,17 @@ impl Accounts for Clients {
                     if demand.may_wait { reservation } else { &mut Reservation::default() };
                 let is_granted =
                     reservation.reserve(&sink.account, &[purpose], bytes, demand, &self.inbox);
-                charges.extend(reservation.charge.take().map(|it| (it, demand.revision_bytes)));
+                charges.extend(
+                    reservation.charge.take().map(|charge| (charge, demand.revision_bytes)),
+                );
                 is_granted
             }
         }
     }
 
     fn encoded_bytes(&self, stream: Ticket, change: &KeyChange, cold_bytes: [usize; 2]) -> usize {
-        let is_json = self.streams.get(&stream).is_some_and(|it| it.sink.format == Format::Gateway);
+        let is_json =
+            self.streams.get(&stream).is_some_and(|open| open.sink.format == Format::Gateway);
         (self.event_bytes)(change, cold_bytes) + if is_json { FIELD_NAME_BYTES } else { 0 }
     }
 

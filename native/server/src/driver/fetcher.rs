@@ -34,12 +34,15 @@ impl Fetcher {
         };
         match fetch {
             Fetch::Entries(read) => {
-                let (log, report, fatal) = (writer.old_entries.clone(), reporter(), fatal.clone());
+                let log = writer.old_entries.clone();
+                let report = reporter();
+                let fatal = fatal.clone();
                 let run = move || report(Fetched::Entries(read, log.read(read.range)));
                 spawn_blocking(move || fatal.catch_panic(run));
             }
             Fetch::Spool(snapshot) => {
-                let (last, chunk_bytes) = (snapshot.meta.last, inbox.limits().snapshot_chunk_bytes);
+                let last = snapshot.meta.last;
+                let chunk_bytes = inbox.limits().snapshot_chunk_bytes;
                 match Outgoing::start(*snapshot, chunk_bytes, writer, reporter()) {
                     Ok(outgoing) => drop(self.outgoing.insert(last, outgoing)),
                     Err(_) => self.lost.push(last),

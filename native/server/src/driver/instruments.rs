@@ -96,7 +96,8 @@ impl Instruments {
         election_timeout: Duration,
         now: Instant,
     ) -> Self {
-        let (wall, version) = (wall_time(), metrics.settings.version.clone());
+        let wall = wall_time();
+        let version = metrics.settings.version.clone();
         metrics.history.add_event(wall, NodeEvent::Started { version, term: raft.term() });
         // Only a restore makes a snapshot before the cluster's first leader has named it.
         let is_new = raft.configuration().cluster_incarnation == Incarnation::UNKNOWN;
@@ -219,7 +220,8 @@ impl Instruments {
 
     /// Measures the commit latency per batch of entries, so that an entry costs nothing.
     fn time_commits(&mut self, now: Instant, is_leader: bool, raft: &Raft) {
-        let (last, commit) = (raft.log().last_index(), raft.commit_index());
+        let last = raft.log().last_index();
+        let commit = raft.commit_index();
         let before = std::mem::replace(&mut self.last_index, last);
         if !is_leader {
             self.uncommitted.clear();
@@ -302,7 +304,8 @@ impl Interval {
         served: [u64; 3],
         metrics: &Metrics,
     ) -> Self {
-        let (commits, fsyncs) = (metrics.commits.counts(), metrics.fsyncs.log.counts());
+        let commits = metrics.commits.counts();
+        let fsyncs = metrics.fsyncs.log.counts();
         Self { length_us, number: wall.0 / length_us, started_at: now, served, commits, fsyncs }
     }
 

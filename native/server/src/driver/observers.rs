@@ -134,13 +134,15 @@ mod tests {
             wall_time_lead_seconds: 0,
             waits: Default::default(),
         };
-        let (events, sent) = (Vec::new(), Vec::new());
+        let events = Vec::new();
+        let sent = Vec::new();
         StatusReport { at, status, events, sent, omitted: 0, missed: 0 }
     }
 
     #[tokio::test]
     async fn slow_observer_misses_the_oldest_reports_and_learns_how_many() {
-        let (observers, mut next) = (Observers::default(), PendingReport::default());
+        let observers = Observers::default();
+        let mut next = PendingReport::default();
         let mut slow = Some(observers.subscribe());
         let published = BUFFERED_REPORTS_MAX as u64 + 7;
         let events = vec![Event::BecameLeader { term: Term(1) }];
@@ -159,7 +161,8 @@ mod tests {
 
     #[test]
     fn idle_node_reports_only_while_observed() {
-        let (observers, mut next) = (Observers::default(), PendingReport::default());
+        let observers = Observers::default();
+        let mut next = PendingReport::default();
         let mut publish = |now| {
             observers.publish(&mut next, &Effects::default(), now, |_| report(now));
             observers.deadline(&next)

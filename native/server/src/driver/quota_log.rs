@@ -61,7 +61,8 @@ impl QuotaLog {
             return;
         }
         self.is_full = store.is_full();
-        let (limit, bytes) = (store.nearest_limit, store.limit_bytes().unwrap_or(capacity));
+        let limit = store.nearest_limit;
+        let bytes = store.limit_bytes().unwrap_or(capacity);
         if self.is_full {
             warn!(
                 "alarm NOSPACE raised: the store has reached its {limit} of {bytes} bytes and \

@@ -242,8 +242,10 @@ mod tests {
 
     /// The transcript of node `id`, which starts with the configuration `initial`.
     fn transcript_of(id: u64, initial: &Configuration, batches: &[&[Event]]) -> Vec<String> {
-        let (cluster, origin) = (ClusterId(1), Origin::Joined);
-        let (node, incarnation) = (NodeId(id), Incarnation(id));
+        let cluster = ClusterId(1);
+        let origin = Origin::Joined;
+        let node = NodeId(id);
+        let incarnation = Incarnation(id);
         let identity =
             Identity { cluster, node, incarnation, salt: 7, starts: 1, segment: 0, origin };
         let mut transcript = Transcript::new(&identity, initial);

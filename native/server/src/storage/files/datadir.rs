@@ -182,7 +182,8 @@ impl DataDir {
         identity: &Identity,
         spares: &mut Vec<PathBuf>,
     ) -> io::Result<()> {
-        let (file, text) = (self.path.join(IDENTITY), identity.encode());
+        let file = self.path.join(IDENTITY);
+        let text = identity.encode();
         let spares = if self.log.is_some() { &mut Vec::new() } else { spares };
         retry_if_full(spares, || self.store(&file, |file| file.write_all(text.as_bytes())))
     }
@@ -229,10 +230,11 @@ impl DataDir {
         let member = if self.root.is_some() {
             self
         } else {
-            create_directory(&layout::member(&self.path)).map_err(|it| failed(&self.path, it))?;
+            create_directory(&layout::member(&self.path))
+                .map_err(|error| failed(&self.path, error))?;
             self.lock_member()?
         };
-        layout::keep_etcd_out(&member.path).map_err(|it| failed(&member.path, it))?;
+        layout::keep_etcd_out(&member.path).map_err(|error| failed(&member.path, error))?;
         Ok(member)
     }
 
@@ -247,7 +249,8 @@ impl DataDir {
             )));
         }
         let handle = File::open(path).map_err(failed)?;
-        let inode = handle.metadata().map(|it| (it.dev(), it.ino())).map_err(failed)?;
+        let inode =
+            handle.metadata().map(|metadata| (metadata.dev(), metadata.ino())).map_err(failed)?;
         match handle.try_lock() {
             Ok(()) => Ok(Self { path: path.to_owned(), handle, inode, root: None, log: None }),
             Err(TryLockError::WouldBlock) => Err(NodeError::other(format!(

@@ -75,7 +75,8 @@ pub(in crate::storage) fn hex(text: &str) -> Option<u64> {
 /// Follows no other symbolic link, and does not examine other entries.
 pub(in crate::storage) fn entries(directory: &Path) -> io::Result<Vec<(Name, PathBuf, FileType)>> {
     let read = |path: &Path| descriptors::retry(|| fs::read_dir(path));
-    let (mut found, link) = (Vec::new(), directory.join(WAL_LINK));
+    let mut found = Vec::new();
+    let link = directory.join(WAL_LINK);
     let linked = link.is_dir().then(|| read(&link)).transpose()?;
     for entry in read(directory)?.chain(linked.into_iter().flatten()) {
         let entry = entry?;

@@ -73,7 +73,8 @@ impl Recorder {
 }
 
 fn record(mut file: HistoryFile, metrics: &Metrics, stop: &Receiver<bool>) {
-    let (history, mut has_warned) = (&metrics.history, false);
+    let history = &metrics.history;
+    let mut has_warned = false;
     loop {
         let stop = stop.recv_timeout(WRITE_INTERVAL);
         if stop == Ok(true) {
@@ -155,7 +156,8 @@ impl HistoryFile {
         {
             return Err(io::Error::other("the data directory is gone"));
         }
-        let (all, temporary) = (history.since(None), self.path.with_added_extension("tmp"));
+        let all = history.since(None);
+        let temporary = self.path.with_added_extension("tmp");
         let mut file = create_private(&temporary)?;
         file.write_all(&encode(&all))?;
         file.sync_all()?;
@@ -206,7 +208,7 @@ mod tests {
     fn run(path: &Path, events: &[NodeEvent]) -> Vec<NodeEvent> {
         let history = SharedNodeHistory::default();
         let mut file = HistoryFile::open(path, &history).unwrap();
-        let restored = history.since(None).events.into_iter().map(|it| it.event).collect();
+        let restored = history.since(None).events.into_iter().map(|record| record.event).collect();
         for event in events {
             history.add_event(wall_time(), event.clone());
             file.write(&history).unwrap();
@@ -217,7 +219,8 @@ mod tests {
     #[test]
     fn each_stop_is_recorded_once() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, clean) = (dir.path().join(NAME), NodeEvent::Stopped { is_clean: true });
+        let path = dir.path().join(NAME);
+        let clean = NodeEvent::Stopped { is_clean: true };
         assert_eq!(run(&path, &[lost(1)]), []);
         assert_eq!(run(&path, &[]), [lost(1), KILLED]);
         run(&path, &[lost(2), clean.clone()]);
@@ -227,7 +230,8 @@ mod tests {
     #[test]
     fn corruption_to_any_byte_costs_at_most_two_lines() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, events) = (dir.path().join(NAME), [1, 2, 3, 4].map(lost));
+        let path = dir.path().join(NAME);
+        let events = [1, 2, 3, 4].map(lost);
         run(&path, &events);
         let intact = fs::read(&path).unwrap();
         for position in 0..intact.len() {
@@ -236,7 +240,7 @@ mod tests {
             fs::write(&path, corrupt).unwrap();
             let mut restored = run(&path, &[]);
             assert_eq!(restored.pop(), Some(KILLED));
-            assert!(restored.len() >= 2 && restored.iter().all(|it| events.contains(it)));
+            assert!(restored.len() >= 2 && restored.iter().all(|event| events.contains(event)));
             fs::write(&path, &intact[..position]).unwrap();
             run(&path, &[lost(5)]);
             assert!(run(&path, &[]).contains(&lost(5)), "after a cut at {position}");
@@ -246,7 +250,8 @@ mod tests {
     #[test]
     fn kill_during_a_pause_is_dated_by_the_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, history) = (dir.path().join(NAME), SharedNodeHistory::default());
+        let path = dir.path().join(NAME);
+        let history = SharedNodeHistory::default();
         fs::write(&path, encode(&NodeHistory::default())).unwrap();
         let start = wall_time() - Duration::from_secs(2);
         HistoryFile::open(&path, &SharedNodeHistory::default()).unwrap().pause().unwrap();
@@ -258,7 +263,8 @@ mod tests {
     #[test]
     fn file_is_bounded_and_keeps_the_whole_history_even_if_deleted() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, history) = (dir.path().join(NAME), SharedNodeHistory::default());
+        let path = dir.path().join(NAME);
+        let history = SharedNodeHistory::default();
         fs::write(dir.path().join(IDENTITY), "").unwrap();
         let mut file = HistoryFile::open(&path, &history).unwrap();
         history.add_event(wall_time(), lost(1));

@@ -199,7 +199,8 @@ impl UndoWriter {
         if since.is_none() && obsolete.iter().any(|name| revision_in(name).is_some()) {
             warn!("removed undo files that are not known to belong to this log");
         }
-        let (latest, since) = (since.and(latest), since.map_or(log_end, Index));
+        let latest = since.and(latest);
+        let since = since.map_or(log_end, Index);
         let marker = format!("{prefix}{starts:016x}-{:016x}", since.0);
         if let Some(latest) = latest {
             fs::rename(files.path.join(latest), files.path.join(&marker))?;
@@ -207,11 +208,13 @@ impl UndoWriter {
         }
         let writer = Self { dir, files, marker, warnings: Throttle::new() };
         // On a full disk, the first write tries again.
-        writer.create_directory().or_else(|it| if is_full(&it) { Ok(()) } else { Err(it) })?;
+        writer
+            .create_directory()
+            .or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })?;
 
         let names: Vec<Revision> = names.iter().filter_map(|name| revision_in(name)).collect();
-        let (settings, mut tasks) =
-            (UndoSettings::new(retention, since, identity.incarnation), Vec::new());
+        let settings = UndoSettings::new(retention, since, identity.incarnation);
+        let mut tasks = Vec::new();
         let history = UndoHistory::open(settings, names, &*writer.files, &mut tasks);
         for task in tasks {
             writer.execute(task).map_err(|(_, error)| error)?;
@@ -290,7 +293,9 @@ impl UndoWriter {
 
     fn write(&self, write: UndoWrite) -> io::Result<UndoFile> {
         self.create_directory()?;
-        let (path, mut length, mut written) = (self.files.file(write.last()), 0, None);
+        let path = self.files.file(write.last());
+        let mut length = 0;
+        let mut written = None;
         let stored = self.dir.store(&path, |file| {
             let mut failure = None;
             let mut sink = |bytes: &[u8]| {

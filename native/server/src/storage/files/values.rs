@@ -64,7 +64,8 @@ impl ReadAt for ValueFile {
     }
 
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
-        let (file, mut buffer) = (descriptors::retry(|| File::open(&self.path)), vec![0; bytes]);
+        let file = descriptors::retry(|| File::open(&self.path));
+        let mut buffer = vec![0; bytes];
         file.and_then(|file| file.read_exact_at(&mut buffer, offset)).map_err(|_| Corrupt)?;
         Ok(buffer)
     }
@@ -211,7 +212,8 @@ impl<F: FnMut(usize) -> bool> ValueDirectory for Directory<'_, F> {
             }
             Err(error) => {
                 // A later full disk must not hide an error that stops the node.
-                self.failure = self.failure.take().filter(|it| !is_full(it)).or(Some(error));
+                self.failure =
+                    self.failure.take().filter(|earlier| !is_full(earlier)).or(Some(error));
                 Err(NoSpace)
             }
         }

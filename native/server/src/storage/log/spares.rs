@@ -211,7 +211,8 @@ impl Preallocator {
     /// them, and deletes the snapshots before `snapshot`. The log record that makes them all
     /// obsolete must be durable.
     pub(super) fn retire(&mut self, kept: Range<u64>, snapshot: Option<EntryId>) {
-        let (first_kept, first_needed) = (kept.start, kept.end);
+        let first_kept = kept.start;
+        let first_needed = kept.end;
         // This covers everything that a still pending retirement would have removed.
         self.retirement = Some(Retirement { first_kept, first_needed, snapshot, keep: 0 });
         self.schedule();
@@ -227,8 +228,10 @@ impl Preallocator {
 
     fn drop_old_spares(&mut self) {
         // The names sort by number.
-        let (old, created) = (self.dir.spare(self.first_recycled), self.created_names());
-        self.obsolete.extend(self.ready.extract_if(.., |it| *it < old && !created.contains(it)));
+        let old = self.dir.spare(self.first_recycled);
+        let created = self.created_names();
+        self.obsolete
+            .extend(self.ready.extract_if(.., |number| *number < old && !created.contains(number)));
     }
 
     /// Whether segments and snapshots are being renamed.
@@ -315,7 +318,8 @@ impl Preallocator {
         }
         if self.ready.len() > SPARES_TARGET && self.taken_at.elapsed() > SPARES_IDLE_TIMEOUT {
             // A created spare is never deleted, because its name may be needed again meanwhile.
-            let (excess, created) = (self.ready.len() - SPARES_TARGET, self.created_names());
+            let excess = self.ready.len() - SPARES_TARGET;
+            let created = self.created_names();
             let recycled = self.ready.extract_if(.., |path| !created.contains(path));
             self.obsolete.extend(recycled.take(excess));
         }
@@ -365,7 +369,8 @@ fn run_task(dir: &DataDir, task: Task) -> io::Result<TaskOutput> {
 /// find the old name with changed content, and report corruption.
 fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
     let needed = retirement.snapshot.map(|last| dir.snapshot(last));
-    let (mut old, mut done) = (Vec::new(), TaskOutput::default());
+    let mut old = Vec::new();
+    let mut done = TaskOutput::default();
     for (name, path) in own_files(dir.path())? {
         if let Name::Segment(number) | Name::Retired(number) = name {
             old.push((number, path));
@@ -400,7 +405,8 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
         }
         // Recycling a file with a hard link would overwrite someone's backup. One that a large
         // entry has extended would waste space, and a short one is corrupt.
-        let is_reusable = |it: fs::Metadata| it.nlink() == 1 && it.len() == SEGMENT_BYTES;
+        let is_reusable =
+            |metadata: fs::Metadata| metadata.nlink() == 1 && metadata.len() == SEGMENT_BYTES;
         let is_kept = done.spares.len() < retirement.keep && is_reusable(spare.metadata()?);
         if is_kept { &mut done.spares } else { &mut done.obsolete }.push(spare);
     }
@@ -427,7 +433,8 @@ fn create_spare(path: &Path) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
     let created = create_private(&temporary).and_then(|mut file| {
         reserve(&file)?;
-        let (mut offset, mut end) = (0, CREATE_CHUNK_BYTES);
+        let mut offset = 0;
+        let mut end = CREATE_CHUNK_BYTES;
         while offset < SEGMENT_BYTES {
             fill_with_zeros(&mut file, offset, end)?;
             let started = Instant::now();
@@ -471,7 +478,9 @@ mod tests {
     #[test]
     fn last_spare_is_taken_only_after_trying_to_create_another() {
         let directory = tempfile::tempdir().unwrap();
-        let (node, incarnation, origin) = (NodeId(1), Incarnation(7), Origin::Joined);
+        let node = NodeId(1);
+        let incarnation = Incarnation(7);
+        let origin = Origin::Joined;
         let identity = Identity {
             cluster: ClusterId(1),
             node,

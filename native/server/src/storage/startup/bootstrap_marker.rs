@@ -68,7 +68,9 @@ pub fn create(dir: &Path, ignores_archive: bool) -> Result<bool, NodeError> {
 /// Whether `dir` is marked, in a way that counts for a node that `has_archive` or not.
 pub(crate) fn exists(dir: &Path, has_archive: bool) -> bool {
     // The length tells, and the node may not be allowed to read the operator's file.
-    dir.join(MARKER).metadata().is_ok_and(|it| it.is_file() && (!has_archive || it.len() > 0))
+    dir.join(MARKER)
+        .metadata()
+        .is_ok_and(|marker| marker.is_file() && (!has_archive || marker.len() > 0))
 }
 
 /// Durably removes the marker, if there is one.

@@ -42,7 +42,8 @@ fn is_etcds(member: &Path) -> bool {
 
 /// `member/wal` may lead to a `--wal-dir`, in which the node's own folders do not count.
 fn has_entries(dir: &Path) -> bool {
-    fs::read_dir(dir).is_ok_and(|mut all| all.any(|it| !it.is_ok_and(|it| wal_dir::is_folder(&it))))
+    fs::read_dir(dir)
+        .is_ok_and(|mut all| all.any(|entry| !entry.is_ok_and(|entry| wal_dir::is_folder(&entry))))
 }
 
 /// Converts the data directory of `options`, if it is etcd's. The revision and the history stay.
@@ -50,7 +51,8 @@ fn has_entries(dir: &Path) -> bool {
 /// # Errors
 /// It cannot be converted, and is left unchanged, or it cannot be written.
 pub(crate) fn convert(options: &NodeOptions, initial: &InitialCluster) -> Result<(), NodeError> {
-    let (root, files) = (&options.data_dir, member(&options.data_dir));
+    let root = &options.data_dir;
+    let files = member(&options.data_dir);
     if !is_etcds(&files) {
         return Ok(());
     }
@@ -121,7 +123,8 @@ fn members(members: &[EtcdMember], own: &str) -> Result<(NodeId, Vec<String>), S
         _ => Err(format!("{:?} does not have exactly one peer URL", member.name)),
     };
     let addresses = members.iter().map(address).collect::<Result<Vec<_>, _>>()?;
-    let (id, _) = (1..).zip(members).find(|(_, it)| it.is_own).ok_or("it is not among them")?;
+    let (id, _) =
+        (1..).zip(members).find(|(_, member)| member.is_own).ok_or("it is not among them")?;
     Ok((NodeId(id), addresses.join(",").parse::<Addresses>()?.0))
 }
 

@@ -45,7 +45,8 @@ impl Labels {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(io_error("read", &file, &error)),
         };
-        let field = |key| text.lines().rev().find_map(|it| it.strip_prefix(key)).map(str::to_owned);
+        let field =
+            |key| text.lines().rev().find_map(|line| line.strip_prefix(key)).map(str::to_owned);
         let name = field("name=").filter(|name| !name.is_empty());
         for (key, given, recorded) in
             [("name", &mut self.name, name), ("token", &mut self.token, field("token="))]
@@ -69,7 +70,9 @@ impl Labels {
             Ok(recorded) => recorded == text,
             Err(_) => name.is_empty() && token.is_empty(),
         };
-        if !is_recorded && let Err(error) = dir.store(&file, |it| it.write_all(text.as_bytes())) {
+        if !is_recorded
+            && let Err(error) = dir.store(&file, |output| output.write_all(text.as_bytes()))
+        {
             warn!(%error, "cannot write the file `{FILE}`; never start a copy of this directory");
         }
     }
@@ -77,7 +80,8 @@ impl Labels {
 
 fn mismatch(dir: &Path, key: &str, given: &str, recorded: &str) -> NodeError {
     let file = layout::member(dir).join(FILE);
-    let (dir, label) = (dir.display(), if key == "name" { key } else { "cluster token" });
+    let dir = dir.display();
+    let label = if key == "name" { key } else { "cluster token" };
     NodeError::identity(format!(
         "data directory {dir} belongs to a member with the {label} \"{recorded}\", not \
          \"{given}\", and would take that member's place in its cluster; to make a separate \

@@ -128,7 +128,8 @@ pub(in crate::storage) fn inspect_offline(path: &Path) -> Result<Inspected, Node
 
 impl Inspected {
     fn empty(path: &Path, dir: Option<DataDir>) -> Self {
-        let (listing, content) = (Listing::default(), Content::Empty);
+        let listing = Listing::default();
+        let content = Content::Empty;
         Self { path: path.to_owned(), dir, listing, wal_dir: None, content }
     }
 
@@ -193,7 +194,8 @@ impl Inspected {
         };
         let in_log = recovered.durable.entries.iter().rev().find_map(configured);
         let in_snapshot = || recovered.snapshot.as_ref()?.cluster_version_above(dir, supported);
-        let Some(required) = in_log.or_else(in_snapshot).filter(|it| *it > supported) else {
+        let Some(required) = in_log.or_else(in_snapshot).filter(|version| *version > supported)
+        else {
             return Ok(());
         };
         let reason = ConfChangeError::TooOld { node: recovered.identity.node, supported, required };
@@ -274,7 +276,8 @@ impl Inspected {
             }
         };
         remove(&listing.temporary).map_err(failed)?;
-        let (mut identity, mut spares) = (identity, listing.spares.clone());
+        let mut identity = identity;
+        let mut spares = listing.spares.clone();
         if let Some(recovered) = &recovered {
             let sync = || recovered.sync(&dir, &listing);
             retry_if_full(&mut spares, sync)

@@ -41,7 +41,8 @@ const OWNER: &str = "owner";
 /// # Errors
 /// The reason, with advice.
 pub(in crate::storage) fn check(member: &Path) -> Result<(), String> {
-    let (link, name) = (member.join(WAL_LINK), member.display());
+    let link = member.join(WAL_LINK);
+    let name = member.display();
     let is_beside = |(_, file): &(Name, PathBuf)| file.parent() == Some(member);
     check_present(member, WAL_LINK)?;
     if member.join(NEW_LINK).is_symlink() {
@@ -52,7 +53,7 @@ pub(in crate::storage) fn check(member: &Path) -> Result<(), String> {
              give the --wal-dir that has the copy",
             original.display()
         ))
-    } else if link.is_dir() && log_files(member).is_ok_and(|it| it.iter().any(is_beside)) {
+    } else if link.is_dir() && log_files(member).is_ok_and(|files| files.iter().any(is_beside)) {
         Err(format!(
             "{name} has log segments both in `{WAL_LINK}` and beside it, probably from a copy of \
              one `member` over another; replace it as a whole"
@@ -65,7 +66,8 @@ pub(in crate::storage) fn check(member: &Path) -> Result<(), String> {
 /// A missing folder must not count as corruption: if no member had mounted its disk, all would give
 /// up their data at once.
 fn check_present(member: &Path, link: &str) -> Result<(), String> {
-    let (link, name) = (member.join(link), member.display());
+    let link = member.join(link);
+    let name = member.display();
     let Some(folder) = fs::read_link(&link).ok().filter(|_| !link.is_dir()) else { return Ok(()) };
     Err(format!(
         "the log of {name} is in {}, which is missing; mount its disk, or start the node with the \
@@ -99,7 +101,8 @@ fn record_owner(member: &Path, folder: &Path) -> io::Result<()> {
 
 /// Whether both paths lead to the same existing file.
 fn is_same(first: &Path, second: &Path) -> bool {
-    let inode = |path: &Path| fs::metadata(path).map(|it| (it.dev(), it.ino())).ok();
+    let inode =
+        |path: &Path| fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino())).ok();
     inode(first).is_some_and(|first| Some(first) == inode(second))
 }
 
@@ -109,7 +112,8 @@ fn is_same(first: &Path, second: &Path) -> bool {
 /// # Errors
 /// The log is elsewhere, or the directory is in use or cannot be written.
 pub(crate) fn follow(root: &Path, wal_dir: &Path) -> Result<(), NodeError> {
-    let (member, link) = (member(root), member(root).join(WAL_LINK));
+    let member = member(root);
+    let link = member.join(WAL_LINK);
     let Ok(folder) = fs::read_link(&link) else { return Ok(()) };
     let wanted = wal_dir.join(folder.file_name().unwrap_or_default());
     if is_same(&link, &wanted) {
@@ -125,7 +129,8 @@ pub(crate) fn follow(root: &Path, wal_dir: &Path) -> Result<(), NodeError> {
     }
     // Without the folder, the start fails in `check`.
     let Ok(wanted) = wanted.canonicalize() else { return Ok(()) };
-    let (_lock, repaired) = (DataDir::lock(root)?, member.join(REPAIRED_LINK));
+    let _lock = DataDir::lock(root)?;
+    let repaired = member.join(REPAIRED_LINK);
     let _ = fs::remove_file(&repaired);
     symlink(wanted, &repaired)
         .and_then(|()| fs::rename(repaired, link))
@@ -139,10 +144,13 @@ pub(crate) fn follow(root: &Path, wal_dir: &Path) -> Result<(), NodeError> {
 /// # Errors
 /// It has one.
 pub(crate) fn check_unused(root: &Path, wal_dir: &Path) -> Result<(), NodeError> {
-    let (member, mut folders) = (member(root), folders(wal_dir));
+    let member = member(root);
+    let mut folders = folders(wal_dir);
     let is_own = |folder: &PathBuf| {
-        let has_segments = own_files(folder).is_ok_and(|mut it| it.any(|it| it.0 != Name::Spare));
-        has_segments && owner_of(folder).is_some_and(|it| resolve(&member).is_ok_and(|to| it == to))
+        let has_segments =
+            own_files(folder).is_ok_and(|mut files| files.any(|file| file.0 != Name::Spare));
+        has_segments
+            && owner_of(folder).is_some_and(|owner| resolve(&member).is_ok_and(|to| owner == to))
     };
     folders.find(is_own).map_or(Ok(()), |folder| {
         Err(NodeError::identity(format!(
@@ -183,7 +191,8 @@ pub(in crate::storage) fn place_log(
     if folder.starts_with(member.canonicalize().map_err(failed)?) {
         return Ok(false);
     }
-    let _lock = DataDir::create(&folder).map_err(|it| failed(io::Error::other(it.message)))?;
+    let _lock =
+        DataDir::create(&folder).map_err(|error| failed(io::Error::other(error.message)))?;
     copy_log(member, &folder)
         .inspect_err(|_| drop(fs::remove_dir_all(&folder)))
         .and_then(|()| symlink(&folder, member.join(NEW_LINK)))
@@ -213,7 +222,12 @@ pub(in crate::storage) fn is_folder(entry: &DirEntry) -> bool {
 }
 
 fn folders(wal_dir: &Path) -> impl Iterator<Item = PathBuf> {
-    fs::read_dir(wal_dir).into_iter().flatten().flatten().filter(is_folder).map(|it| it.path())
+    fs::read_dir(wal_dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(is_folder)
+        .map(|entry| entry.path())
 }
 
 /// Deletes the link of `member` and its folder, if that is empty.
@@ -284,13 +298,18 @@ mod tests {
     fn move_is_finished_after_a_crash_among_the_deletions() {
         for deleted in 0..=SEGMENTS.len() {
             let dir = tempfile::tempdir().unwrap();
-            let (root, folder) = (dir.path().join("data"), dir.path().join("folder"));
+            let root = dir.path().join("data");
+            let folder = dir.path().join("folder");
             let member = member(&root);
-            [&member, &folder].into_iter().for_each(|it| fs::create_dir_all(it).unwrap());
+            [&member, &folder]
+                .into_iter()
+                .for_each(|directory| fs::create_dir_all(directory).unwrap());
             SEGMENTS.iter().for_each(|name| fs::write(member.join(name), name).unwrap());
             copy_log(&member, &folder).unwrap();
             symlink(&folder, member.join(NEW_LINK)).unwrap();
-            SEGMENTS[..deleted].iter().for_each(|it| fs::remove_file(member.join(it)).unwrap());
+            SEGMENTS[..deleted]
+                .iter()
+                .for_each(|segment| fs::remove_file(member.join(segment)).unwrap());
             assert!(check(&member).unwrap_err().contains("being moved"));
 
             let unmounted = dir.path().join("unmounted");
@@ -313,7 +332,7 @@ mod tests {
     fn copy_of_a_data_directory_uses_only_a_copy_of_the_log() {
         let dir = tempfile::tempdir().unwrap();
         let [original, copy, moved, wal, copied_wal] =
-            ["original", "copy", "moved", "wal", "copied-wal"].map(|it| dir.path().join(it));
+            ["original", "copy", "moved", "wal", "copied-wal"].map(|name| dir.path().join(name));
         let copy_all = |from: &Path, to: &Path| {
             assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
         };

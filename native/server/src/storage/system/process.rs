@@ -62,7 +62,7 @@ impl MemoryGauge for ProcessMemory {
         let resident = MemoryReading { held_bytes, limit_bytes: self.resident_bytes_max };
         let mapped = getrlimit(Resource::Data).current;
         let mapped = mapped.map(|limit_bytes| MemoryReading { held_bytes: writable, limit_bytes });
-        let free = |it: &MemoryReading| it.limit_bytes.saturating_sub(it.held_bytes);
+        let free = |reading: &MemoryReading| reading.limit_bytes.saturating_sub(reading.held_bytes);
         mapped.into_iter().chain([resident]).min_by_key(free)
     }
 }
@@ -77,7 +77,9 @@ fn parse_file<T>(file: &File, parse: impl FnOnce(&str) -> Option<T>) -> Option<T
 /// See proc_pid_statm(5).
 fn anonymous_and_writable_pages(statm: &str) -> Option<[u64; 2]> {
     let field = |number| statm.split_whitespace().nth(number)?.parse::<u64>().ok();
-    let (resident, file_backed, writable) = (field(1)?, field(2)?, field(5)?);
+    let resident = field(1)?;
+    let file_backed = field(2)?;
+    let writable = field(5)?;
     Some([resident.saturating_sub(file_backed), writable])
 }
 

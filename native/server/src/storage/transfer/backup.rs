@@ -81,8 +81,8 @@ impl StateClone {
         if let Some(warning) = format.warning(&backup) {
             warn!("in the snapshot, {warning}");
         }
-        let (mut chunks, mut unsent) =
-            (format.encode(&backup, advance).map_err(io::Error::other)?, None);
+        let mut chunks = format.encode(&backup, advance).map_err(io::Error::other)?;
+        let mut unsent = None;
         while unsent.is_none() || !handle.is_costly() {
             if unsent.is_none() {
                 unsent = chunks.next().transpose().map_err(io::Error::other)?;
@@ -93,7 +93,8 @@ impl StateClone {
         }
         let spool = Spool(spool);
         let file = create_private(&spool.0)?;
-        let (total, mut read) = (chunks.remaining_bytes(), 0);
+        let total = chunks.remaining_bytes();
+        let mut read = 0;
         // Returns whether there is more to send.
         let mut send_next = || {
             unsent = unsent.take().map_or(Ok(None), &send)?;

@@ -52,8 +52,10 @@ pub fn read(
     let whole = match mem::replace(&mut inspected.content, Content::Empty) {
         Content::Intact(recovered) => {
             let RecoveredState { identity, durable, snapshot, .. } = *recovered;
-            let (entries, commit) = (durable.entries, durable.commit);
-            let state = snapshot.map_or(Ok(Snapshot::default()), |it| load(it, progress));
+            let entries = durable.entries;
+            let commit = durable.commit;
+            let state =
+                snapshot.map_or(Ok(Snapshot::default()), |snapshot| load(snapshot, progress));
             state.map(|state| Salvaged { identity, state, entries, commit })
         }
         Content::Empty => return Err(no_state()),
@@ -62,8 +64,9 @@ pub fn read(
     let (Salvaged { identity, mut state, entries, commit }, mut corruption) = match whole {
         Ok(whole) => (whole, None),
         Err(RecoveryError::Corrupt(reason)) if salvages => {
-            let has_state =
-                |it: &Salvaged| it.state.meta.last.index.0 > 0 || !it.entries.is_empty();
+            let has_state = |salvaged: &Salvaged| {
+                salvaged.state.meta.last.index.0 > 0 || !salvaged.entries.is_empty()
+            };
             let salvaged = inspected.salvage().filter(has_state);
             let nothing = || corrupt(path, &format!("{reason}, and nothing can be rescued"));
             (salvaged.ok_or_else(nothing)?, Some(reason))
@@ -77,9 +80,10 @@ pub fn read(
         }
         Err(RecoveryError::Unreadable(file, error)) => return Err(io_error("read", &file, &error)),
     };
-    let (total, mut scratch) = (entries.len() as u64, Scratch::new(None));
-    let (mut committed_index, mut committed_revision) =
-        (state.meta.last.index, state.store.revision());
+    let total = entries.len() as u64;
+    let mut scratch = Scratch::new(None);
+    let mut committed_index = state.meta.last.index;
+    let mut committed_revision = state.store.revision();
     for (done, entry) in (1..).zip(entries) {
         let before = salvages.then(|| state.clone());
         match (state.apply(&entry), before) {
@@ -114,7 +118,8 @@ pub fn read(
 
 /// Says what a salvaged `state` lacks.
 fn loss(reason: &str, state: &Snapshot) -> String {
-    let (index, revision) = (state.meta.last.index, state.store.revision());
+    let index = state.meta.last.index;
+    let revision = state.store.revision();
     let time = Some(state.store.time_of(revision)).filter(|time| time.0 > 0);
     let time = time.map(|time| format!(", written at {}", format_time(time))).unwrap_or_default();
     format!(
@@ -135,7 +140,8 @@ fn lost_keys(keys: &[Bytes]) -> String {
 }
 
 fn load(snapshot: StoredSnapshot, progress: &Progress) -> Result<Snapshot, RecoveryError> {
-    let (done, total) = (Cell::new(0), snapshot.size_mib() << 20);
+    let done = Cell::new(0);
+    let total = snapshot.size_mib() << 20;
     snapshot.read(|| {
         progress.bytes("Loading the snapshot", done.get(), total);
         done.update(|done| done + READ_CHUNK_BYTES as u64);
@@ -188,7 +194,8 @@ mod tests {
             segment: 1,
             origin: Origin::Joined,
         };
-        let (temporary, progress) = (tempfile::tempdir().unwrap(), Progress::new(false));
+        let temporary = tempfile::tempdir().unwrap();
+        let progress = Progress::new(false);
         let dir = DataDir::lock(temporary.path()).unwrap().prepare_member().unwrap();
         write_log(&dir, &identity, &write).unwrap();
         dir.write_identity(&identity, &mut Vec::new()).unwrap();

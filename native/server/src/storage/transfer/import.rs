@@ -66,15 +66,17 @@ pub fn check_target(path: &Path) -> Result<(), NodeError> {
     let is_data = |name: &OsStr| match name.to_str() {
         Some(LOST_AND_FOUND) => false,
         Some(SNAP) => member.join(SNAP).is_dir(),
-        Some(WAL) => fs::read_dir(member.join(WAL)).is_ok_and(|mut it| it.next().is_some()),
+        Some(WAL) => {
+            fs::read_dir(member.join(WAL)).is_ok_and(|mut entries| entries.next().is_some())
+        }
         _ => true,
     };
     if path.exists() {
         layout::check(path)?;
     }
     let is_free = || {
-        let is_empty =
-            fs::read_dir(&member)?.all(|it| it.is_ok_and(|it| !is_data(&it.file_name())));
+        let is_empty = fs::read_dir(&member)?
+            .all(|entry| entry.is_ok_and(|entry| !is_data(&entry.file_name())));
         io::Result::Ok(is_empty || member.join(MARKER).is_file())
     };
     match is_free() {
@@ -192,7 +194,8 @@ pub(in crate::storage) fn write_log(
 fn write_snapshot(file: &mut File, snapshot: Snapshot, progress: &Progress) -> io::Result<()> {
     // The size in memory exceeds the encoded size, so the progress shown is a lower bound.
     let total = snapshot.store.footprint().data_bytes() as u64;
-    let (mut encoder, mut offset) = (Encoder::new(snapshot, CHUNK_BYTES), 0);
+    let mut encoder = Encoder::new(snapshot, CHUNK_BYTES);
+    let mut offset = 0;
     loop {
         let Some((chunk, is_last)) = encoder.chunk(offset).map_err(io::Error::other)? else {
             continue;

@@ -143,7 +143,9 @@ impl<F: Fn(Fetched)> Transfer<F> {
         handle: &CloneHandle,
     ) -> Result<Spooled, Stop> {
         self.check_space(bytes)?;
-        let (mut file, mut chunks, mut end) = (create_private(&self.path)?, Vec::new(), 0);
+        let mut file = create_private(&self.path)?;
+        let mut chunks = Vec::new();
+        let mut end = 0;
         loop {
             self.receive(Duration::ZERO)?;
             let Some((chunk, is_last)) = encoder.chunk(end).map_err(io::Error::other)? else {

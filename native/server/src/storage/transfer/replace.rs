@@ -101,7 +101,8 @@ pub(crate) fn settle(path: &Path) -> Result<(), NodeError> {
 }
 
 fn settle_locked(path: &Path) -> io::Result<()> {
-    let (staging, staged) = (path.join(STAGING), member(&path.join(STAGING)));
+    let staging = path.join(STAGING);
+    let staged = member(&path.join(STAGING));
     let is_whole = is_present(&staged.join(IDENTITY))? && !import::is_unfinished(&staging)?;
     if is_whole && !is_present(&member(path))? {
         fs::rename(staged, member(path))?;
@@ -123,8 +124,9 @@ fn lock(path: &Path) -> Result<DataDir, NodeError> {
 
 fn rename_member(path: &Path) -> Result<PathBuf, NodeError> {
     let seconds = wall_time().0 / 1_000_000..;
-    let mut names = seconds.map(|it| path.join(format!("before-restore-{it}")));
-    let (member, aside) = (member(path), names.find(|it| !it.exists()).expect("it has no end"));
+    let mut names = seconds.map(|second| path.join(format!("before-restore-{second}")));
+    let member = member(path);
+    let aside = names.find(|name| !name.exists()).expect("it has no end");
     let rename = || {
         // The new data would not be on the disk that the link leads to.
         if member.is_symlink() {
@@ -158,7 +160,8 @@ mod tests {
             (false, true, None),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            let (path, staging) = (dir.path(), dir.path().join(STAGING));
+            let path = dir.path();
+            let staging = dir.path().join(STAGING);
             for (root, text) in [(path, "old"), (&staging, "new")] {
                 fs::create_dir_all(member(root)).unwrap();
                 fs::write(member(root).join(IDENTITY), text).unwrap();

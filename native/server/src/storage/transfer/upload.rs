@@ -55,20 +55,22 @@ pub(crate) fn restore(options: &NodeOptions, order: &RestoreOrder) -> Result<(),
 }
 
 fn restore_file(options: &NodeOptions, order: &RestoreOrder) -> Result<(), NodeError> {
-    let (dir, progress) = (&options.data_dir, Progress::new(false));
+    let dir = &options.data_dir;
+    let progress = Progress::new(false);
     let failed = |reason: &str| NodeError::other(reason.to_owned());
     let BootstrapMode::Cluster(addresses) = &options.mode else { return Ok(()) };
     if !recovery::inspect(dir)?.has_no_log() {
         return Err(failed("the node has data by now"));
     }
-    let (backup, verified) =
-        file::read(&dir.join(FILE), false, &progress).map_err(|it| failed(&it.to_string()))?;
+    let (backup, verified) = file::read(&dir.join(FILE), false, &progress)
+        .map_err(|error| failed(&error.to_string()))?;
     if verified.checksum.0[..] != order.checksum[..] {
         return Err(failed("another restore has replaced the uploaded file"));
     }
     let snapshot = backup.first_snapshot(addresses, order.bump);
     let snapshot = snapshot.ok_or_else(|| failed("the revision cannot be raised that far"))?;
-    let (keys, revision) = (snapshot.store.len(), snapshot.store.revision());
+    let keys = snapshot.store.len();
+    let revision = snapshot.store.revision();
     let cluster = options.cluster_id(addresses).restored(order.seed);
     let aside = replace::replace(dir, cluster, options.id, snapshot, &progress)?;
     info!("restored {keys} keys at revision {revision}, as a member of cluster {cluster}");

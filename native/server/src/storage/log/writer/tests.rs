@@ -14,7 +14,9 @@ const VALUE_BYTES: usize = 1 << 20;
 
 fn open(path: &Path) -> recovery::Opened {
     let cluster = ClusterId::of(&["localhost:8001"]);
-    let (node, incarnation, origin) = (NodeId(1), Incarnation(7), Origin::Joined);
+    let node = NodeId(1);
+    let incarnation = Incarnation(7);
+    let origin = Origin::Joined;
     let identity = Identity { cluster, node, incarnation, salt: 7, starts: 1, segment: 0, origin };
     recovery::inspect(path).unwrap().open(identity).unwrap()
 }
@@ -72,7 +74,8 @@ fn append(index: u64) -> DiskWrite {
 }
 
 fn snapshot(index: u64) -> Option<Box<Snapshot>> {
-    let (last, time) = (EntryId::new(1, index), ClusterTime(index));
+    let last = EntryId::new(1, index);
+    let time = ClusterTime(index);
     let meta = SnapshotMeta { last, time, configuration: Default::default() };
     Some(Box::new(Snapshot { meta, store: Store::default() }))
 }

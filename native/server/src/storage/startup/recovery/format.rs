@@ -51,7 +51,9 @@ pub(super) fn check_headers(listing: &Listing) -> Result<(), NodeError> {
 
 /// The format of a snapshot that cannot be decoded, or `None` if it is corrupt.
 pub(super) fn unsupported_snapshot(file: &File) -> io::Result<Option<Unsupported>> {
-    let (mut check, mut chunk, mut offset) = (FormatCheck::default(), vec![0; 64 << 10], 0);
+    let mut check = FormatCheck::default();
+    let mut chunk = vec![0; 64 << 10];
+    let mut offset = 0;
     loop {
         let length = file.read_at(&mut chunk, offset)?;
         if length == 0 {

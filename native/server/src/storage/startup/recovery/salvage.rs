@@ -34,10 +34,12 @@ impl Inspected {
         // The names sort by term and index.
         let mut snapshots = self.listing.snapshots.clone();
         snapshots.sort();
-        let state = snapshots.iter().rev().find_map(|it| read_snapshot(it)).unwrap_or_default();
+        let state =
+            snapshots.iter().rev().find_map(|snapshot| read_snapshot(snapshot)).unwrap_or_default();
         let Replayed { snapshot, mut entries, commit, .. } = self.replay_prefix(identity.salt);
         // The snapshot may be newer than the one that this part of the log refers to.
-        let (base, last) = (snapshot.unwrap_or_default().last, state.meta.last);
+        let base = snapshot.unwrap_or_default().last;
+        let last = state.meta.last;
         let covered = last.index.0.checked_sub(base.index.0).map(|count| count as usize);
         let term_at = |count: usize| match count.checked_sub(1) {
             Some(position) => entries.get(position).map(|entry| entry.term),
@@ -70,8 +72,10 @@ impl Inspected {
     /// Replays the log as if it ended at this segment number and offset.
     fn replay_until(&self, salt: u32, end: (u64, u64)) -> Result<Replayed, ReplayError> {
         let mut replay = Replay::new(salt);
-        for (number, file) in self.listing.segments.iter().filter(|(it, _)| (*it, 0) < end) {
-            let (mut bytes, length) = (Vec::new(), if *number == end.0 { end.1 } else { u64::MAX });
+        for (number, file) in self.listing.segments.iter().filter(|(number, _)| (*number, 0) < end)
+        {
+            let mut bytes = Vec::new();
+            let length = if *number == end.0 { end.1 } else { u64::MAX };
             // What precedes an unreadable sector is still used.
             let _ = File::open(file).and_then(|file| file.take(length).read_to_end(&mut bytes));
             bytes.resize(bytes.len().max(SEGMENT_BYTES as usize), 0);

@@ -77,7 +77,8 @@ impl RecoveredState {
             return Err(RecoveryError::Corrupt(format!("log segment {} is missing", last + 1)));
         }
         // Read one segment at a time, reusing the buffer.
-        let (mut replay, mut bytes) = (Replay::new(identity.salt), Vec::new());
+        let mut replay = Replay::new(identity.salt);
+        let mut bytes = Vec::new();
         let skipped = listing.retired.len().saturating_sub(RETIRED_SEGMENTS_MAX);
         for (number, file) in &listing.retired[skipped..] {
             bytes.clear();
@@ -225,7 +226,8 @@ impl StoredSnapshot {
             Ok(None) => invalid(&error.to_string()),
             Err(error) => read_error(&self.path, error),
         };
-        let (mut decoder, mut chunk) = (Decoder::for_node(limits), vec![0; READ_CHUNK_BYTES]);
+        let mut decoder = Decoder::for_node(limits);
+        let mut chunk = vec![0; READ_CHUNK_BYTES];
         loop {
             if !proceed() {
                 return Err(read_error(&self.path, io::ErrorKind::Interrupted.into()));
@@ -238,7 +240,7 @@ impl StoredSnapshot {
             decoder.push(&chunk[..length]).map_err(corrupt)?;
             if let Some(store) = decoder.store_mut() {
                 spill(store, files)
-                    .map_err(|it| RecoveryError::Unreadable(self.path.clone(), it))?;
+                    .map_err(|error| RecoveryError::Unreadable(self.path.clone(), error))?;
             }
         }
         let snapshot = decoder.finish_in(files).map_err(corrupt)?;

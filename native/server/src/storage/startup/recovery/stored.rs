@@ -60,7 +60,8 @@ impl Opened {
                 if number == current { tail.offset } else { u64::MAX },
             )
         });
-        let (last, salt) = (self.durable.snapshot.as_ref()?.last, self.identity.salt);
+        let last = self.durable.snapshot.as_ref()?.last;
+        let salt = self.identity.salt;
         Some(StoredState {
             last,
             skipped,

@@ -113,13 +113,15 @@ fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
         writer::start(log, Default::default(), report, fatal.clone()).unwrap();
     let hard_state = Some(HardState { term: Term(3), vote: None });
     let entries = vec![noop(3), noop(3)];
-    let (seq, first) = (WriteSeq(1), Index(1));
+    let seq = WriteSeq(1);
+    let first = Index(1);
     disk.write(DiskWrite { seq, hard_state, first, entries, ..Default::default() });
     if with_snapshot {
         // Wait, so that the next record confirms this one as durable.
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(state.wait_for(|state| state.durable == WriteSeq(1))).unwrap();
-        let (last, time) = (EntryId::new(3, 1), ClusterTime(0));
+        let last = EntryId::new(3, 1);
+        let time = ClusterTime(0);
         let meta = SnapshotMeta { last, time, configuration: Default::default() };
         let snapshot = Some(Box::new(Snapshot { meta, store: Default::default() }));
         disk.write(DiskWrite { seq: WriteSeq(2), snapshot, ..Default::default() });
@@ -172,7 +174,8 @@ fn written_state_survives_a_restart() {
 #[test]
 fn log_tail_is_rewritten_in_case_an_fsync_failed() {
     let directory = used_directory(true);
-    let (path, before) = (segment(&directory, 1), content(directory.path()));
+    let path = segment(&directory, 1);
+    let before = content(directory.path());
     let file = File::options().write(true).open(&path).unwrap();
     let long_ago = Timespec { tv_sec: 0, tv_nsec: 0 };
     futimens(&file, &Timestamps { last_access: long_ago, last_modification: long_ago }).unwrap();
@@ -232,7 +235,8 @@ fn directory_without_a_known_owner_is_rejected() {
 
 #[test]
 fn segment_of_another_directory_is_rejected() {
-    let (directory, other) = (used_directory(false), tempfile::tempdir().unwrap());
+    let directory = used_directory(false);
+    let other = tempfile::tempdir().unwrap();
     drop(open(other.path(), &Identity { incarnation: Incarnation(9), ..identity(1) }));
     fs::copy(segment(&directory, 1), segment(&other, 1)).unwrap();
     assert_rejected(
