@@ -82,7 +82,7 @@ fn first_runs(count: u64) -> impl Iterator<Item = Run> {
     seeds.flat_map(move |seed| run(seed, RUN_BYTES, segment_bytes(seed))).chain([
         conflicts(),
         installation(),
-        saves(),
+        checkpoints(),
         fixed(),
     ])
 }
@@ -130,7 +130,7 @@ fn conflicts() -> Run {
 
 /// Returns a run whose snapshots write, rewrite and drop value files. The values of random runs are
 /// too small for that.
-fn saves() -> Run {
+fn checkpoints() -> Run {
     let hard_state = Some(HardState { term: Term(1), vote: None });
     let mut writes = vec![DiskWrite { hard_state, ..DiskWrite::default() }];
     let mut state = Snapshot::default();
@@ -154,7 +154,7 @@ fn saves() -> Run {
         writes.push(DiskWrite { snapshot: Some(Box::new(state.clone())), ..DiskWrite::default() });
     }
     // With these choices, each snapshot completes before the next begins.
-    Run::new("saves".to_owned(), writes, SEGMENT_BYTES[0], &[1; RUN_BYTES])
+    Run::new("checkpoints".to_owned(), writes, SEGMENT_BYTES[0], &[1; RUN_BYTES])
 }
 
 fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
@@ -194,7 +194,7 @@ fn runs_cover_every_kind_of_write_and_file_operation() {
     assert!(opened >= 20 && recycled > 0 && removed > 0, "{count:?}");
     assert!(changes >= 10 && votes >= 10, "{count:?}");
     let drops_values = |step: &&Step| matches!(step, Step::Remove { name: Name::Values(_) });
-    assert!(saves().recording.steps.iter().filter(drops_values).count() >= 3);
+    assert!(checkpoints().recording.steps.iter().filter(drops_values).count() >= 3);
 }
 
 #[test]

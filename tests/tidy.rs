@@ -17,7 +17,7 @@ const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "nod
 
 #[test]
 fn parts_of_the_replica_cannot_change_it() {
-    let wiring = "apply duties files memory requests responses snapshots status tests";
+    let wiring = "apply disk duties memory requests responses snapshots status tests";
     let mut found = code_lines("core/src/replica", |line| {
         words(line).any(|word| word == "Replica")
             || ["State", "Raft", "Store", "Effects"].iter().any(|name| {
@@ -33,15 +33,62 @@ fn parts_of_the_replica_cannot_change_it() {
 
 #[test]
 fn the_store_does_not_import_raft_the_replica_or_the_formats() {
-    let forbidden = ["replica", "request", "wire", "wal"];
-    let mut named = imports_of("core/src/lib.rs");
-    named.retain(|it| it.from == "store" && forbidden.contains(&it.to.as_str()));
-    let mut named = Vec::from_iter(named.iter().map(Import::to_string));
-    named.extend(code_lines("core/src/store", |line| {
+    assert_core_imports("store", &["replica", "request", "wire", "wal"]);
+    let named = code_lines("core/src/store", |line| {
         (line.contains("raft::") && words(line).any(|word| word == "raft"))
             || line.contains("raft_kv_consensus")
-    }));
+    });
     assert_none(&named, "core::store is a state machine: it only applies committed commands");
+}
+
+#[test]
+fn the_api_imports_none_of_the_code_that_executes_it() {
+    assert_core_imports("api", &["store", "values", "replica", "request", "wire", "wal"]);
+}
+
+#[test]
+fn values_know_nothing_of_keys_and_revisions() {
+    assert_core_imports("values", &["api", "store", "replica", "request", "wire", "wal"]);
+    let named = code_lines("core/src/values", |line| {
+        words(line).any(|word| ["Key", "Revision", "Version"].contains(&word))
+    });
+    assert_none(&named, "core::values knows only handles; the store maps versions to them");
+}
+
+/// Checks that this module of the core imports none of the `forbidden` ones.
+fn assert_core_imports(module: &str, forbidden: &[&str]) {
+    let mut imports = imports_of("core/src/lib.rs");
+    imports.retain(|import| import.from == module);
+    assert!(!imports.is_empty(), "the search has found no import of `{module}`");
+    imports.retain(|import| forbidden.contains(&import.to.as_str()));
+    let found = Vec::from_iter(imports.iter().map(Import::to_string));
+    assert_none(&found, "a lower module must not import a higher one");
+}
+
+#[test]
+fn the_modules_of_the_store_and_of_its_storage_form_no_cycle() {
+    let parents: [&[&str]; 4] = [&["api"], &["store"], &["values"], &["replica", "storage"]];
+    for parent in parents {
+        let imports = imports_within("core/src/lib.rs", parent);
+        assert!(!imports.is_empty(), "the search has found no import within {parent:?}");
+        let cycles = imports::cycles(&imports).concat();
+        let found = Vec::from_iter(cycles.iter().map(ToString::to_string));
+        assert_none(&found, "move what the modules share into the lower one, or into a new one");
+    }
+}
+
+#[test]
+fn every_job_registers_its_clone_of_the_store() {
+    let pushes = code_lines("core/src/replica", |line| line.contains("effects.jobs."));
+    assert_eq!(pushes.len(), 1, "start a job with `Replica::start_job`: {pushes:#?}");
+}
+
+#[test]
+fn only_the_owner_of_the_disk_orders_its_tasks() {
+    let mut found = code_lines("core/src/replica", |line| line.contains("StorageTask::"));
+    let allowed = ["core/src/replica/storage", "core/src/replica/tests"];
+    found.retain(|line| !allowed.iter().any(|path| line.starts_with(path)));
+    assert_none(&found, "decide this in core/src/replica/storage");
 }
 
 #[test]
@@ -212,14 +259,18 @@ fn only_the_driver_owns_the_replica() {
 fn the_simulator_gives_the_core_every_kind_of_input_that_a_real_node_does() {
     let simulated = core_inputs_named_in("sim/src");
     let real = core_inputs_named_in("native/server/src");
-    assert!(real.contains("StorageInput::Saved"), "the search has found too little: {real:?}");
+    assert!(
+        real.contains("StorageInput::CheckpointCommitted"),
+        "the search has found too little: {real:?}"
+    );
     let missing: Vec<String> = real.difference(&simulated).cloned().collect();
     assert_none(&missing, "have the simulated driver give this input too, so that seeds test it");
 }
 
-/// The variants of the core's input enums that the code in `dir` names, such as `Input::Wake`.
+/// The variants of the core's inputs and storage tasks that the code in `dir` names, such as
+/// `Input::Wake`.
 fn core_inputs_named_in(dir: &str) -> BTreeSet<String> {
-    let enums = ["Input", "StorageInput", "UndoInput", "Fetched"];
+    let enums = ["Input", "StorageInput", "UndoInput", "Fetched", "StorageTask"];
     let mut names = BTreeSet::new();
     for line in code_lines(dir, |line| line.contains("::")) {
         for path in line.split(|character| !is_in_word(character) && character != ':') {
@@ -295,7 +346,12 @@ fn assert_layers(root: &str, layers: &[&str]) {
 }
 
 fn imports_of(crate_root: &str) -> Vec<Import> {
-    imports::of_crate(Path::new(crate_root), &|path| fs::read_to_string(root().join(path)).ok())
+    imports_within(crate_root, &[])
+}
+
+fn imports_within(crate_root: &str, parent: &[&str]) -> Vec<Import> {
+    let read = |path: &Path| fs::read_to_string(root().join(path)).ok();
+    imports::within(Path::new(crate_root), parent, &read)
 }
 
 /// The root files of the workspace's libraries, binaries, tests, examples and benchmarks.

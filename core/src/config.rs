@@ -234,8 +234,8 @@ pub struct Limits {
     /// not starve heartbeats.
     pub apply_entries_max: usize,
     /// A snapshot is taken after this many bytes of entries have been applied since the last one.
-    /// If the last saved snapshot is several times this size without its large values, only one in
-    /// that many is saved, but at least one for each half of the capacity.
+    /// If the last checkpoint is several times this size without its large values, only one in
+    /// that many snapshots becomes a checkpoint, but at least one for each half of the capacity.
     pub snapshot_log_bytes: usize,
     /// A snapshot is also taken after this many entries have been applied since the last one.
     pub snapshot_log_entries: u64,
@@ -361,7 +361,7 @@ impl Default for Limits {
     }
 }
 
-/// A longer value is *large*: it needs no memory once it is saved. The capacity
+/// A longer value is *large*: it needs no memory once it is flushed. The capacity
 /// relies on this, so changing it needs a new cluster version.
 pub const SMALL_BYTES_MAX: usize = 128;
 
@@ -370,10 +370,11 @@ pub const SMALL_BYTES_MAX: usize = 128;
 pub struct ValueLimits {
     /// A value of up to this many bytes stays with its key. At most [`SMALL_BYTES_MAX`].
     pub inline_bytes_max: usize,
-    /// The memory for large values in bytes. Unsaved values count, and may exceed it.
+    /// The memory for large values in bytes. Dirty values count, and may exceed it.
     pub cache_bytes: u64,
-    /// The memory for unsaved values in bytes. A save is due at half of it. At three quarters a
-    /// leader holds back puts, and at the limit a node applies no entry until the save has ended.
+    /// The memory for dirty values in bytes. A checkpoint is due at half of it. At three quarters a
+    /// leader holds back puts, and at the limit a node applies no entry until the checkpoint has
+    /// ended.
     pub dirty_bytes_max: u64,
     /// A block ends once its values have this many bytes. Larger blocks compress better, and make
     /// reading one value slower.

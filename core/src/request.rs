@@ -325,7 +325,7 @@ pub struct StoreStatus {
 /// Where a node has its [large values](crate::values). The counts begin at its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValueStatus {
-    /// The memory that they take in bytes, including the unsaved ones.
+    /// The memory that they take in bytes, including the dirty ones.
     pub cache_bytes: u64,
     /// The size of the cache in bytes. It shrinks while the node is short of memory.
     pub cache_bytes_max: u64,

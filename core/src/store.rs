@@ -3,26 +3,27 @@
 //! The store is deterministic: the same commands give the same state on every node. Cloning it
 //! takes constant time, so snapshots and large operations run on a clone, off the node's main loop.
 //!
+//! Its commands and their results are the types of [`api`](crate::api). Keys and versions are here,
+//! and the bytes of large values in [`values`](crate::values).
+//!
 //! | Module | Contents |
 //! |---|---|
-//! | [`command`] | The writes and reads, and their results |
-//! | [`range`], [`txn`] | Range reads and transactions |
-//! | [`stamp`], [`changes`] | Who made each revision and when; what has changed since a moment |
-//! | [`usage`] | What the keys under a prefix take |
+//! | `apply`, `txn` | Applies a committed command; evaluates and applies a transaction |
+//! | `read`, `page` | Evaluates a read; collects one page of its result |
+//! | `version`, `mvcc` | A version of a key; the index, the history and its compaction |
+//! | `history` | How much history is kept |
+//! | `stamp`, `changes` | Who made each revision and when; what has changed since a moment |
+//! | [`undo`] | Compacted history in files, which are local to a node |
+//! | [`watch`] | Streams of changes, which are local to a node and not replicated |
 //! | [`lease`] | Leases, their owners and their clock |
 //! | `claims` | The claims with which locks mark their keys |
-//! | [`watch`] | Streams of changes, which are local to a node and not replicated |
 //! | [`auth`] | Users, roles and permissions |
-//! | [`session`], `digest`, `failure` | Deduplication of retried writes, and what it stores |
-//! | `budget` | The bound on the work of one operation |
-//! | `capacity`, `quota` | The bounds on the store's memory, and on its logical size |
-//! | [`alarm`] | Alarms with which an administrator stops writes |
-//! | `history` | How much history is kept |
-//! | [`undo`] | Compacted history in files, which are local to a node |
+//! | [`session`], `digest` | Deduplication of retried writes |
+//! | `budget`, `accounts` | The bounds on the work and on the memory of one operation |
+//! | [`footprint`], `usage` | What the store takes; what the keys under a prefix take |
+//! | [`capacity`], `quota`, `alarm` | The limits on that, and the alarms that stop writes |
+//! | `references` | Finds the versions that refer to large values |
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
-//! | [`backups`] | The backups that clients have reported |
-//! | `mvcc` | The versions of keys, and compaction |
-//! | [`values`], `value` | Large values, which are in files and in a cache |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
 mod accounts;

@@ -116,10 +116,10 @@ pub struct Snapshot {
 /// every segment it wrote to. Only then is the write durable, and only then may `Retire` run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
-    /// Saves the snapshot's [values](Store::flush_values), and then stores it atomically as a
-    /// [local](snapshot::Encoder::local) one: write a temporary file, fsync, rename, fsync the
-    /// directory.
-    /// The snapshot is not encoded yet, so that the driver can stream it in chunks.
+    /// [Flushes](crate::replica::storage::flush_values) the snapshot's values, and then stores it
+    /// atomically as a [local](snapshot::Encoder::local) one: write a temporary file, fsync,
+    /// rename, fsync the directory. The snapshot is not encoded yet, so that the driver can stream
+    /// it in chunks.
     StoreSnapshot(Box<Snapshot>),
     /// Appends to the temporary file for a leader's snapshot. It need not survive a crash.
     Receive {

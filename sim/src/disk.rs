@@ -274,18 +274,18 @@ impl Disk {
         self.synced.purged = index;
     }
 
-    /// Applies the log up to entry `last` to the `saved` snapshot. See [`Rebuild`] for the rest.
+    /// Applies the log up to entry `last` to the `checkpoint`. See [`Rebuild`] for the rest.
     pub(crate) fn rebuild(
         &mut self,
-        mut saved: Snapshot,
+        mut checkpoint: Snapshot,
         last: Index,
         undo: Option<UndoHistory>,
-        save: &mut dyn FnMut(UndoWrite),
+        write_undo: &mut dyn FnMut(UndoWrite),
     ) -> Result<Snapshot, ReplayError> {
-        saved.store.values_mut().set_limits(self.value_limits);
-        let mut rebuild = Rebuild::new(self.salt(), saved, last, undo);
+        checkpoint.store.values_mut().set_limits(self.value_limits);
+        let mut rebuild = Rebuild::new(self.salt(), checkpoint, last, undo);
         for (number, segment) in &self.synced.segments {
-            rebuild.push(*number, &segment.read(), save)?;
+            rebuild.push(*number, &segment.read(), write_undo)?;
             let spilled = rebuild.store_mut().values_mut().spill(&mut self.synced.values);
             spilled.expect("the disk has space");
         }
@@ -463,7 +463,7 @@ impl Disk {
             CrashMode::NewFilesLost,
         ]);
         let torn = random.below(issued as u64) as usize;
-        // A save may have written its value files, and not yet its snapshot.
+        // A checkpoint may have written its value files, and not yet its snapshot.
         let unfinished = ops.get(issued).cloned();
         for (number, op) in ops.iter().enumerate() {
             match op {

@@ -244,7 +244,7 @@ impl Checkpoints<'_> {
         self.log[before..].to_vec()
     }
 
-    /// Saves a checkpoint, and returns the numbers of its value files.
+    /// Writes a checkpoint, and returns the numbers of its value files.
     fn checkpoint(&mut self, storage: &mut StandaloneStorage) -> Result<Vec<u64>, NodeError> {
         self.wait_for_background_work();
         let files = storage.checkpoint(self.state.clone())?;
@@ -273,7 +273,7 @@ fn set(key: u8, letter: char) -> api::Write {
     api::Write::set(vec![key].into(), value.into(), Condition::Any)
 }
 
-/// Sends requests to a whole node, which starts, purges, writes an undo file, saves a checkpoint
+/// Sends requests to a whole node, which starts, purges, writes an undo file, commits a checkpoint
 /// and restarts.
 #[derive(Default)]
 struct Requests {

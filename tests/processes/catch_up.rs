@@ -8,7 +8,7 @@ use crate::monitoring::metric;
 use raft_kv_client::Client;
 use raft_kv_core::archive::Point;
 
-/// With this little memory, a node saves a snapshot after about 22 MiB of log.
+/// With this little memory, a node writes a checkpoint after about 22 MiB of log.
 const MEMORY_KIB: u64 = 256 << 10;
 
 fn client(cluster: &Cluster) -> Client {

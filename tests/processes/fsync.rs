@@ -113,7 +113,7 @@ fn segment_data_and_names_are_durable_before_acknowledgement_or_reuse() {
     let traced = ["-y", "-s", "0", "-e", calls_traced, "-e", slow];
     let Some(tracer) = Tracer::start(&cluster, 1, &traced, &calls) else { return };
     write_enough_for_snapshot(cluster.addresses());
-    // The snapshot is saved in the background, and may take longer than those writes.
+    // The checkpoint is written in the background, and may take longer than those writes.
     let first = cluster.data_dir(1).join("member/segment-0000000000000001.wal");
     wait_until("the first segment is recycled", || !first.exists());
     block_on(async {

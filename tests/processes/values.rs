@@ -23,7 +23,7 @@ fn large(text: &str) -> String {
 }
 
 /// Has every node write its values to a file, which a purge does at once.
-fn save(cluster: &Cluster) {
+fn force_checkpoint(cluster: &Cluster) {
     ok(cluster, "purge --yes");
 }
 
@@ -51,7 +51,7 @@ fn has_secret(cluster: &Cluster, id: u64) -> bool {
 fn leak(cluster: &Cluster) {
     ok(cluster, &format!("set kept {}", large("kept")));
     ok(cluster, &format!("set leaked {}", large(SECRET)));
-    save(cluster);
+    force_checkpoint(cluster);
     ok(cluster, &format!("set leaked {SECRET}"));
     ok(cluster, "delete leaked");
     ok(cluster, "compact");
@@ -98,7 +98,7 @@ fn data_beyond_the_memory_survives_a_crash_a_backup_and_a_restore() {
 fn nodes_repair_a_corrupt_file_and_a_missing_one_from_each_other() {
     let cluster = without_a_cache(3);
     ok(&cluster, &format!("set key {}", large("value")));
-    save(&cluster);
+    force_checkpoint(&cluster);
     let value_files = |id| files(&cluster.data_dir(id), "values-");
     let before = [1, 2].map(|id| value_files(id).remove(0));
     flip_a_bit(&before[0]);
@@ -118,7 +118,7 @@ fn nodes_repair_a_corrupt_file_and_a_missing_one_from_each_other() {
 fn node_whose_log_compares_a_lost_value_keeps_its_data_and_its_vote() {
     let mut cluster = without_a_cache(3);
     ok(&cluster, &format!("set key {}", large("old")));
-    save(&cluster);
+    force_checkpoint(&cluster);
     cluster.terminate(3);
     ok(&cluster, &format!("set key new --if-value {}", large("old")));
     // A starting node replays all but the last 8 MiB of its log before the replica gets the state.
@@ -141,7 +141,7 @@ fn sole_member_serves_its_other_keys_and_an_export_names_the_lost_one() {
     let mut cluster = without_a_cache(1);
     for key in ["lost", "kept"] {
         ok(&cluster, &format!("set {key} {}", large(key)));
-        save(&cluster);
+        force_checkpoint(&cluster);
     }
     let (dir, backup) = (cluster.data_dir(1), cluster.dir().join("backup"));
     let file = &files(&dir, "values-")[0];

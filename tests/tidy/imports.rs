@@ -1,13 +1,13 @@
-//! Finds the imports between the top-level modules of a crate, and cycles among them.
+//! Finds the imports between the children of one module, and cycles among them.
 //!
-//! A module can reach another top-level module only through the crate root, so it is enough to
-//! follow the paths that begin with `crate`, or with enough `super`s. Unit tests count too.
+//! A module can reach its sibling only through their parent, so it is enough to follow the paths
+//! that begin with `crate`, or with enough `super`s. Unit tests count too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::path::Path;
 
-/// A path in one top-level module that names another, or an item that the root imports from it.
+/// A path in one module that names a sibling, or an item that their parent imports from that.
 #[derive(Debug)]
 pub(crate) struct Import {
     pub from: String,
@@ -25,9 +25,10 @@ impl fmt::Display for Import {
 /// Returns the text of a file, if it exists.
 type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
-/// Returns the imports of the crate whose root is the file `root`.
-pub(crate) fn of_crate(root: &Path, read: Read) -> Vec<Import> {
-    let mut scan = Scan { read, origins: BTreeMap::new(), imports: Vec::new() };
+/// Returns the imports between the children of `parent`, in the crate whose root is the file
+/// `root`. An empty `parent` is the root, and `["replica", "storage"]` is `replica::storage`.
+pub(crate) fn within(root: &Path, parent: &[&str], read: Read) -> Vec<Import> {
+    let mut scan = Scan { read, parent, origins: BTreeMap::new(), imports: Vec::new() };
     scan.file(root, &root.with_file_name(""), &[]);
     let Scan { origins, imports, .. } = scan;
     let resolve = |import: Import| {
@@ -70,9 +71,10 @@ fn shortest_cycle<'a>(imports: &'a [Import], start: &str) -> Option<Vec<&'a Impo
 
 struct Scan<'a> {
     read: Read<'a>,
-    /// The module or crate from which each name in the root comes. A module comes from itself.
+    parent: &'a [&'a str],
+    /// The module or crate from which each name in the parent comes. A module comes from itself.
     origins: BTreeMap<String, String>,
-    /// Here, `to` is still any name in the root.
+    /// Here, `to` is still any name in the parent.
     imports: Vec<Import>,
 }
 
@@ -90,7 +92,7 @@ impl Scan<'_> {
             match tokens[at..] {
                 ["#", "[", "path", "=", path, ..] => path_attribute = Some(path.trim_matches('"')),
                 ["mod", name, next, ..] => {
-                    if module.is_empty() {
+                    if module == self.parent {
                         self.origins.insert(name.to_owned(), name.to_owned());
                     }
                     let (module, dir) = ([module, &[name]].concat(), dir.join(name));
@@ -107,25 +109,28 @@ impl Scan<'_> {
                         self.file(&dir.with_extension("rs"), &dir, &module);
                     }
                 }
-                ["use", ..] if module.is_empty() => {
+                ["use", ..] if module == self.parent => {
                     at += 1;
                     for mut path in expand(tokens, &mut at) {
                         path.retain(|segment| !["crate", "self"].contains(segment));
-                        if let [first, .., last] = path[..] {
+                        let path = path.strip_prefix(self.parent).unwrap_or(&path);
+                        if let [first, .., last] = *path {
                             self.origins.entry(last.to_owned()).or_insert(first.to_owned());
                         }
                     }
                 }
-                ["crate" | "super", "::", ..] if !module.is_empty() => {
+                ["crate" | "super", "::", ..]
+                    if module.len() > self.parent.len() && module.starts_with(self.parent) =>
+                {
                     let place = format!("{}:{}", file.display(), lines[at]);
                     for path in expand(tokens, &mut at) {
-                        let names = match name_in_root(&path, module.len()) {
-                            // After a glob, any word may be a name from the root.
+                        let names = match name_in_parent(&path, module, self.parent) {
+                            // After a glob, any word may be a name from the parent.
                             Some("*") => tokens.to_vec(),
                             name => Vec::from_iter(name),
                         };
                         self.imports.extend(names.into_iter().map(|to| Import {
-                            from: module[0].to_owned(),
+                            from: module[self.parent.len()].to_owned(),
                             to: to.to_owned(),
                             place: place.clone(),
                         }));
@@ -138,10 +143,14 @@ impl Scan<'_> {
     }
 }
 
-/// The name that `path` looks up in the root, if it gets there from a module at `depth`.
-fn name_in_root<'a>(path: &[&'a str], depth: usize) -> Option<&'a str> {
+/// The name that `path` looks up in `parent`, if it gets there from `module`.
+fn name_in_parent<'a>(path: &[&'a str], module: &[&'a str], parent: &[&str]) -> Option<&'a str> {
     let supers = path.iter().take_while(|segment| **segment == "super").count();
-    path.get(supers.max(1)).copied().filter(|_| supers == 0 || supers == depth)
+    let absolute = match supers {
+        0 => path[1..].to_vec(),
+        _ => [&module[..module.len().checked_sub(supers)?], &path[supers..]].concat(),
+    };
+    absolute.get(parent.len()).copied().filter(|_| absolute.starts_with(parent))
 }
 
 /// The position of the brace that closes the one at the start of `tokens`.
@@ -229,7 +238,7 @@ fn a_cycle_is_found_however_the_import_is_written() {
             ("x/inner.rs", code),
         ];
         let read = |path: &Path| Some(files.iter().find(|it| path == it.0)?.1.to_owned());
-        let imports = of_crate(Path::new("lib.rs"), &read);
+        let imports = within(Path::new("lib.rs"), &[], &read);
         Vec::from_iter(cycles(&imports).concat().iter().map(ToString::to_string))
     };
     for code in [
@@ -251,4 +260,22 @@ fn a_cycle_is_found_however_the_import_is_written() {
     ] {
         assert!(cycle(code).is_empty(), "{code}");
     }
+}
+
+#[test]
+fn a_cycle_is_found_among_the_children_of_a_module() {
+    let has_cycle = |code: &str| {
+        let files = [
+            ("lib.rs", "mod store; mod a;"),
+            ("a.rs", "use crate::store::b::B;"),
+            ("store.rs", "mod a; mod b; pub use crate::store::a::One;"),
+            ("store/a.rs", "use super::b::B;"),
+            ("store/b.rs", code),
+        ];
+        let read = |path: &Path| Some(files.iter().find(|file| path == file.0)?.1.to_owned());
+        !cycles(&within(Path::new("lib.rs"), &["store"], &read)).is_empty()
+    };
+    assert!(has_cycle("use crate::store::a;"));
+    assert!(has_cycle("use super::One;"));
+    assert!(!has_cycle("use crate::a;"));
 }

@@ -127,7 +127,7 @@ impl Version {
         VERSION_OVERHEAD_BYTES + allocated(key_bytes) + allocated(self.value_bytes())
     }
 
-    /// The part of its [size](Version::size) that needs no memory once it is saved.
+    /// The part of its [size](Version::size) that needs no memory once it is flushed.
     pub(crate) fn large_bytes(&self) -> usize {
         large_bytes(self.value_bytes())
     }

@@ -54,7 +54,7 @@ pub(crate) fn command_of(entry: &Entry) -> Result<Option<Command>, Unsupported> 
     Command::decode(bytes).map(Some).ok_or(unknown)
 }
 
-/// Computes the state at a committed entry from the saved snapshot and the segments.
+/// Computes the state at a committed entry from the checkpoint and the segments.
 #[derive(Debug)]
 pub struct Rebuild {
     replay: Replay,
@@ -66,15 +66,16 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
-    /// Starts from `saved`, which is the default if the log has no snapshot, and ends after entry
-    /// `last`. The WAL was written with `salt`. The state keeps the compacted changes that the
-    /// node's `undo` history lacks.
-    pub fn new(salt: u32, saved: Snapshot, last: Index, undo: Option<UndoHistory>) -> Self {
-        Self { replay: Replay::new(salt), state: saved, last, undo, is_admitted: false }
+    /// Starts from `checkpoint`, which is the default if the log has no snapshot, and ends after
+    /// entry `last`. The WAL was written with `salt`. The state keeps the compacted changes that
+    /// the node's `undo` history lacks.
+    pub fn new(salt: u32, checkpoint: Snapshot, last: Index, undo: Option<UndoHistory>) -> Self {
+        Self { replay: Replay::new(salt), state: checkpoint, last, undo, is_admitted: false }
     }
 
     /// Applies what the next segment commits. If the compacted changes take too much memory, passes
-    /// them to `save`. That must run the write, and report it to the replica before the state.
+    /// them to `write_undo`. That must run the write, and report it to the replica before the
+    /// state.
     ///
     /// # Errors
     ///
@@ -83,14 +84,14 @@ impl Rebuild {
         &mut self,
         number: u64,
         bytes: &[u8],
-        save: &mut dyn FnMut(UndoWrite),
+        write_undo: &mut dyn FnMut(UndoWrite),
     ) -> Result<(), ReplayError> {
         self.replay.push(number, bytes)?;
         for (index, entry) in Vec::from_iter(self.replay.take_committed()) {
             if index == self.state.meta.last.index.next() && index <= self.last {
                 let command = command_of(&entry)?;
                 self.state.advance(&entry, command.as_ref()).map_err(ReplayError::Value)?;
-                let pinned = self.save_undo(save);
+                let pinned = self.write_undo_files(write_undo);
                 self.state.collect_garbage(pinned);
             }
         }
@@ -104,7 +105,7 @@ impl Rebuild {
     }
 
     /// Returns the oldest revision that must stay in memory.
-    fn save_undo(&mut self, save: &mut dyn FnMut(UndoWrite)) -> Revision {
+    fn write_undo_files(&mut self, write_undo: &mut dyn FnMut(UndoWrite)) -> Revision {
         let Some(undo) = &mut self.undo else { return Revision(u64::MAX) };
         // The replica has its own copy of the history, and removes the files.
         let (Snapshot { meta, store }, removals) = (&self.state, &mut Vec::new());
@@ -114,7 +115,7 @@ impl Rebuild {
         while undo.is_write_urgent(store, &Limits::default()) {
             let write = undo.next_write(store, undo.written(), u64::MAX);
             undo.skip_to(write.last(), Removal::Merged, removals);
-            save(write);
+            write_undo(write);
         }
         undo.written()
     }

@@ -71,7 +71,7 @@ pub struct NodeOptions {
     /// counted from the change. With zero it keeps none, and removes the files.
     pub undo_retention: Duration,
     /// The memory for caching large values in bytes, unless it follows the node's memory. The cache
-    /// gives way to the keys.
+    /// shrinks when the keys need the memory.
     pub cache_bytes: Option<u64>,
     /// The memory from which the node derives its capacity and its limits, if not all that the
     /// process may use. Set it if the node shares the process.

@@ -92,7 +92,7 @@ impl DiskModel {
         let Pending { hard_state, snapshot, first, terms, commit } = pending;
         self.commit = self.commit.max(commit);
         self.hard_state = hard_state.unwrap_or(self.hard_state);
-        // A node may save the same snapshot again, with other value files.
+        // A node may store the same snapshot again, with other value files.
         if let Some(last) = snapshot.filter(|last| *last != self.base) {
             if self.holds(last) && last.index > self.base.index {
                 self.terms.drain(..(last.index.0 - self.base.index.0) as usize);

@@ -182,7 +182,7 @@ impl Sim {
         let node = &mut self.nodes[index];
         let sometimes = &mut self.coverage.sometimes;
         sometimes.hit(Point::StateRebuilt);
-        let mut save = |write| {
+        let mut write_undo = |write| {
             sometimes.hit(Point::UndoWrittenAtStart);
             let (_, disk) = node.undo.as_mut().expect("the node has an undo history");
             prepared
@@ -198,7 +198,7 @@ impl Sim {
         });
         let bad_bytes = node.disk.bad_bytes.clone();
         let rebuilt = with_bad_bytes(bad_bytes, || {
-            node.disk.rebuild(stored, meta.last.index, undo, &mut save)
+            node.disk.rebuild(stored, meta.last.index, undo, &mut write_undo)
         });
         prepared.snapshot = Some(rebuilt?);
         Ok(())

@@ -23,7 +23,7 @@ fn step(replica: &mut Replica, input: UndoInput) {
     replica.step(replica.state.now, Input::from(input));
 }
 
-/// Completes the writes of the log. Returns the undo tasks, and whether a snapshot was saved.
+/// Completes the writes of the log. Returns the undo tasks, and whether a checkpoint was written.
 fn settle(replica: &mut Replica) -> (Vec<UndoTask>, bool) {
     let mut tasks = Vec::new();
     let mut has_saved = false;

@@ -54,7 +54,7 @@ impl Fixture {
             Self { store: Store::default(), files: MemoryValues::new(), index: Index(0) };
         fixture.store.values_mut().set_limits(LIMITS);
         (0..count).for_each(|number| fixture.set(number, number));
-        fixture.save();
+        fixture.flush();
         fixture
     }
 
@@ -81,7 +81,7 @@ impl Fixture {
         self.store.collect_garbage(Revision(u64::MAX), usize::MAX);
     }
 
-    fn save(&mut self) {
+    fn flush(&mut self) {
         flush_values(&mut self.store, &mut self.files, u64::MAX).unwrap();
         self.store.values_mut().shrink_cache(0, usize::MAX);
     }
@@ -143,7 +143,7 @@ fn length_of_a_whole_snapshot_is_known_without_its_values() {
     fixture.compact();
     fixture.set(3, 4);
     fixture.delete(5);
-    fixture.save();
+    fixture.flush();
     let whole = snapshot::encode(&fixture.meta(), &fixture.store);
     fixture.files.clear();
     fixture.restart();
@@ -169,7 +169,7 @@ fn save_writes_only_what_is_new_and_still_in_use() {
     let mut fixture = Fixture::cold(20);
     (100..105).for_each(|of| fixture.set(0, of));
     fixture.compact();
-    fixture.save();
+    fixture.flush();
     assert_eq!(
         (fixture.numbers(), fixture.store.values().files().value_bytes()),
         (vec![1, 2, 3], 21 * 200)
@@ -181,10 +181,10 @@ fn save_writes_only_what_is_new_and_still_in_use() {
 fn mostly_dead_files_are_rewritten_and_dead_ones_dropped() {
     let mut fixture = Fixture::cold(30);
     (0..10).chain(12..20).chain([25]).for_each(|number| fixture.delete(number));
-    fixture.save();
+    fixture.flush();
     assert_eq!(fixture.numbers(), [1, 2, 3], "the history still has the values");
     fixture.compact();
-    fixture.save();
+    fixture.flush();
     assert_eq!(
         (fixture.numbers(), fixture.store.values().files().value_bytes()),
         (vec![4, 3], 12 * 200)
@@ -205,10 +205,10 @@ fn rewrite_is_bounded_and_gives_way_on_a_short_disk() {
     let free_bytes = short.footprint().checkpoint_bytes();
     flush_values(&mut short, &mut fixture.files, free_bytes).unwrap();
     assert_eq!(short.values().files().iter().count(), 20);
-    assert!(!short.values().files().needs_flush(), "another save would have no more room");
-    fixture.save();
+    assert!(!short.values().files().needs_flush(), "another flush would have no more room");
+    fixture.flush();
     assert!(fixture.store.values().files().needs_flush());
-    fixture.save();
+    fixture.flush();
     assert_eq!((fixture.numbers().len(), fixture.store.values().files().needs_flush()), (4, false));
 }
 
@@ -217,7 +217,7 @@ fn small_files_are_joined() {
     let mut fixture = Fixture::cold(0);
     for number in 0..100 {
         fixture.set(number, number);
-        fixture.save();
+        fixture.flush();
     }
     // Of each ten files, eight are joined.
     assert_eq!(fixture.numbers().len(), 30, "{:?}", fixture.numbers());
@@ -231,7 +231,7 @@ fn clone_reads_a_file_that_a_later_save_has_dropped() {
     let clone = fixture.store.clone();
     (0..5).for_each(|number| fixture.delete(number));
     fixture.compact();
-    fixture.save();
+    fixture.flush();
     fixture.files.clear();
     assert_eq!((fixture.numbers(), get(&clone, 3)), (Vec::new(), Ok(Some(value(3)))));
 }
@@ -262,7 +262,7 @@ fn files_and_values_from_before_a_load_are_ignored() {
         snapshot::decode(&snapshot::encode(&fixture.meta(), &fixture.store)).unwrap().store;
     fixture.store.values_mut().adopt_files(old.store.values().files().clone());
     assert_eq!(fixture.numbers(), [0; 0]);
-    fixture.save();
+    fixture.flush();
     fixture.store.values_mut().insert_cached(Index(0), vec![(0, value(0))]);
     assert_eq!(get(&fixture.store, 0), Ok(Some(value(100))));
 }
@@ -276,7 +276,7 @@ fn value_that_a_put_has_kept_outlives_its_first_version() {
     fixture.set(1, 1);
     fixture.compact();
     assert_eq!(fixture.store.values().dirty_bytes(), 2 * VALUE_MEMORY_BYTES);
-    fixture.save();
+    fixture.flush();
     assert_eq!(get(&fixture.store, 0), Ok(Some(value(7))));
 }
 
@@ -285,7 +285,7 @@ fn failed_save_leaves_the_values_in_memory() {
     struct Full;
     impl ValueDirectory for Full {
         fn open(&self, _: u64) -> SharedFile {
-            unreachable!("a save opens no file")
+            unreachable!("a flush opens no file")
         }
         fn create(
             &mut self,
@@ -338,7 +338,7 @@ fn file_of_another_node_is_corruption() {
     let mut fixture = Fixture::cold(4);
     let mut other = Fixture::cold(0);
     (0..4).for_each(|number| other.set(number, 4 + number));
-    other.save();
+    other.flush();
     fixture.files = other.files;
     fixture.restart();
     assert!((0..4).all(|number| get(&fixture.store, number) == Err(Error::CorruptValue)));
@@ -352,7 +352,7 @@ fn save_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
     fixture.compact();
     fixture.flip(1, 0);
     fixture.restart();
-    fixture.save();
+    fixture.flush();
     assert_eq!(
         (fixture.numbers(), fixture.store.values().files().corruption()),
         (vec![1], Some(CorruptFile { file: 1 }))
@@ -366,7 +366,7 @@ fn save_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
         assert!(fixture.store.values_mut().add_copy(1, handle, copy));
     }
     fixture.store.values_mut().complete_repair(1);
-    fixture.save();
+    fixture.flush();
     assert_eq!(
         (fixture.numbers().contains(&1), fixture.store.values().corrupt_files().count()),
         (false, 0)
@@ -392,13 +392,13 @@ fn purge_rewrites_every_file_with_a_dead_value_once_the_history_is_collected() {
     let mut fixture = Fixture::cold(30);
     fixture.delete(15);
     fixture.write(Write::Purge);
-    fixture.save();
+    fixture.flush();
     assert_eq!(
         (fixture.numbers(), fixture.store.values().files().purged()),
         (vec![1, 2, 3], Index(0))
     );
     fixture.collect();
-    fixture.save();
+    fixture.flush();
     assert_eq!(
         (fixture.numbers(), fixture.store.values().files().purged()),
         (vec![1, 4, 3], fixture.index)
@@ -439,7 +439,7 @@ fn result_is_only_measured_once_its_cold_values_exceed_the_allowance() {
 fn sort_by_cold_values_keeps_only_the_result_in_memory() {
     let mut fixture = Fixture::cold(0);
     (0..30).for_each(|number| fixture.set(number, number * 7 % 10));
-    fixture.save();
+    fixture.flush();
     let range = Range {
         sort_by: SortBy::Value,
         descending: true,

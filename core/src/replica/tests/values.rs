@@ -1,4 +1,4 @@
-//! Saves, the cache and repairs, on nodes whose jobs and saves a test can hold up.
+//! Checkpoints, the cache and repairs, on nodes whose jobs and checkpoints a test can hold up.
 
 #![allow(clippy::disallowed_types, reason = "a test corrupts the files that a store shares")]
 

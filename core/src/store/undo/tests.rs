@@ -40,7 +40,7 @@ impl Fixture {
         self.write(Write::set(key.into(), value.into(), Condition::Any));
     }
 
-    /// Compacts all history, saves it and frees it.
+    /// Compacts all history, writes it to an undo file and frees it.
     fn compact(&mut self) {
         self.write(Write::Compact { revision: self.store.revision() });
         while self.history.written() < self.store.revision() {

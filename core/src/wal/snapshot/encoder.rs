@@ -48,7 +48,7 @@ impl Encoder {
     }
 
     /// Like [`Encoder::new`], for a local snapshot. It reads no value file. The store must have
-    /// [saved its values](crate::store::Store::flush_values), or encoding panics.
+    /// [flushed its values](crate::replica::storage::flush_values), or encoding panics.
     pub fn local(snapshot: Snapshot, limit: usize) -> Self {
         Self { is_local: true, ..Self::new(snapshot, limit) }
     }

@@ -106,7 +106,7 @@ impl MemoryPlan {
             snapshot_log_entries: default.snapshot_log_entries.min(entries(log_bytes)),
             log_keep_bytes: default.log_keep_bytes.min(log_bytes_max / 4),
             log_bytes_max,
-            // The unsaved values share their memory with the log, as long as that has them.
+            // The dirty values share their memory with the log, as long as that has them.
             values: ValueLimits {
                 cache_bytes: default.values.cache_bytes.min(self.capacity_bytes as u64 / 4),
                 dirty_bytes_max: log_bytes_max as u64,

@@ -83,7 +83,7 @@ async fn serve(
             error = node.failed() => return Err(error.into()),
         }
     }
-    // The writer may be saving a large snapshot. A second signal ends the wait for it.
+    // The writer may be writing a large checkpoint. A second signal ends the wait for it.
     tokio::select! {
         result = node.shutdown() => Ok(result?),
         () = stop.received() => Ok(()),

@@ -46,10 +46,10 @@ impl Opened {
     /// load, if anything.
     pub(crate) fn take_state(&mut self, keep_bytes: usize) -> Option<StoredState> {
         self.snapshot = None;
-        let saved = self.durable.snapshot.clone().map(|meta| StoredState::of(&self.dir, meta));
+        let checkpoint = self.durable.snapshot.clone().map(|meta| StoredState::of(&self.dir, meta));
         let skipped = self.durable.skip_committed(keep_bytes);
         if skipped.entries == 0 {
-            return saved;
+            return checkpoint;
         }
         let tail = &self.replayed.tail;
         let current = tail.segments.last()?.0;
@@ -67,7 +67,7 @@ impl Opened {
             skipped,
             segments: segments.collect(),
             salt,
-            ..saved.unwrap_or_default()
+            ..checkpoint.unwrap_or_default()
         })
     }
 }
@@ -110,21 +110,21 @@ impl StoredState {
             }
             spill(store, files)
         };
-        let saved = self.snapshot.map(|(path, meta)| {
+        let checkpoint = self.snapshot.map(|(path, meta)| {
             StoredSnapshot::open(path, &meta)?.load(limits, files, spill_whole, &proceed)
         });
-        let (mut saved, (history, queue)) =
-            (saved.transpose()?.unwrap_or_default(), self.undo.unzip());
-        saved.store.values_mut().set_limits(limits);
+        let (mut checkpoint, (history, queue)) =
+            (checkpoint.transpose()?.unwrap_or_default(), self.undo.unzip());
+        checkpoint.store.values_mut().set_limits(limits);
         // Other members can send the values of a lost file. A sole one must not seem to be intact.
-        if let Some(corruption) = saved.store.values().files().unreadable().next()
+        if let Some(corruption) = checkpoint.store.values().files().unreadable().next()
             && self.is_sole_member
         {
             return Err(RecoveryError::Corrupt(corruption.to_string()));
         }
-        values.on_loaded(saved.store.values().files());
-        let mut rebuild = Rebuild::new(self.salt, saved, self.last.index, history);
-        let mut save = |write| {
+        values.on_loaded(checkpoint.store.values().files());
+        let mut rebuild = Rebuild::new(self.salt, checkpoint, self.last.index, history);
+        let mut write_undo = |write| {
             if let Some(queue) = &queue {
                 queue.push(UndoTask::Write(Box::new(write)));
                 queue.wait();
@@ -137,7 +137,9 @@ impl StoredState {
                 file.read_exact(&mut bytes)
             });
             read.map_err(|error| read_error(path, error))?;
-            rebuild.push(*number, &bytes, &mut save).map_err(|error| replay_error(path, error))?;
+            rebuild
+                .push(*number, &bytes, &mut write_undo)
+                .map_err(|error| replay_error(path, error))?;
             spill(rebuild.store_mut(), files)
                 .map_err(|error| RecoveryError::Unreadable(path.clone(), error))?;
         }
