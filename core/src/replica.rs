@@ -476,8 +476,9 @@ impl Replica {
         self.collect_garbage();
         self.shrink_cache();
         self.poll_repairs();
-        self.storage.poll(&self.state);
+        self.storage.poll_purge(&self.state);
         self.maybe_snapshot();
+        self.storage.poll_retry(&self.state);
 
         // 4. Feed Raft. The node's own commands go first, so that no client delays the lease clock.
         self.maintain();

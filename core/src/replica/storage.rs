@@ -160,12 +160,19 @@ impl Storage {
         None
     }
 
-    /// Takes the steps that only the passing of time or an applied entry makes due. Heartbeats wake
-    /// a node often enough that this needs no deadline of its own.
-    pub(super) fn poll(&mut self, state: &State) {
+    /// Retries a checkpoint that has failed, if its time has come. Heartbeats wake a node often
+    /// enough that this needs no deadline of its own.
+    ///
+    /// The replica must first take any checkpoint that is due. That replaces the failed one, and
+    /// may be smaller, because deletes are what makes room on a full disk.
+    pub(super) fn poll_retry(&mut self, state: &State) {
         if self.checkpoints.poll_retry(state, &mut self.tasks) {
             self.pacing.add(state, CloneHolder::Checkpoint);
         }
+    }
+
+    /// Takes the next step of a purge, which may make a checkpoint due.
+    pub(super) fn poll_purge(&mut self, state: &State) {
         if self.purge.poll(state, self.checkpoints.is_idle(), &mut self.tasks) {
             self.checkpoints.request_flush();
         }

@@ -53,6 +53,7 @@ enum Stage {
     /// The driver is writing its files.
     Preparing {
         last: Index,
+        is_retry: bool,
     },
     /// The disk had no room for them. The driver keeps the snapshot for another attempt.
     Failed {
@@ -157,6 +158,11 @@ impl Checkpoints {
         !matches!(self.stage, Stage::Idle | Stage::Failed { .. })
     }
 
+    /// Whether the checkpoint in progress has already failed once, and so may well fail again.
+    pub(super) fn is_retrying(&self) -> bool {
+        matches!(self.stage, Stage::Preparing { is_retry: true, .. })
+    }
+
     pub(super) fn is_abandoned(&self) -> bool {
         self.stage == Stage::Abandoned
     }
@@ -174,13 +180,13 @@ impl Checkpoints {
             self.request_flush();
             return false;
         }
-        self.stage = Stage::Preparing { last };
+        self.stage = Stage::Preparing { last, is_retry: false };
         true
     }
 
     pub(super) fn on_prepared(&mut self, undo: &mut Undo, tasks: &mut Vec<StorageTask>) {
         match self.stage {
-            Stage::Preparing { last } if undo.add_barrier(last) => {
+            Stage::Preparing { last, .. } if undo.add_barrier(last) => {
                 self.stage = Stage::AwaitingUndo { last };
             }
             Stage::Preparing { .. } => self.commit(tasks),
@@ -206,7 +212,7 @@ impl Checkpoints {
         lendable: Option<usize>,
         tasks: &mut Vec<StorageTask>,
     ) {
-        let Stage::Preparing { last } = self.stage else { return self.discard(tasks) };
+        let Stage::Preparing { last, .. } = self.stage else { return self.discard(tasks) };
         let mut retry_at = state.now;
         match lendable {
             _ if shortage.is_deleting => {}
@@ -230,7 +236,7 @@ impl Checkpoints {
         if state.now < retry_at || (raft.has_snapshot_to_write() && !raft.disk_is_full()) {
             return false;
         }
-        self.stage = Stage::Preparing { last };
+        self.stage = Stage::Preparing { last, is_retry: true };
         tasks.push(StorageTask::RetryCheckpoint);
         true
     }

@@ -6,8 +6,8 @@ use crate::replica::storage::space::{DiskCapacity, DiskSpace};
 use crate::store::undo::{UndoFailure, UndoFile, UndoHistory};
 use crate::values::{CorruptFile, FileSet};
 
-/// Work on the disk. The driver executes the tasks in order, after all earlier writes of the log,
-/// and before the write that comes with them.
+/// Work on the disk. The driver executes the tasks in order, after the writes of the log that it
+/// already has, and before the write that comes with them. Only a commit may overtake those.
 ///
 /// A checkpoint begins with the [snapshot](crate::wal::DiskWrite::snapshot) of a write. The driver
 /// then *prepares* it in the background: it [flushes](super::flush_values) the values, and writes

@@ -56,10 +56,12 @@ pub(super) fn stall_of_apply(
 
 /// Whether more than `bytes_max` of values are dirty, and a checkpoint is about to free some.
 ///
-/// One that has failed holds up nothing, because only deletes can make room for it. The log is on
-/// the same full disk, so the dirty values cannot grow much further then.
+/// One that has failed holds up nothing, even while it is retried, because only deletes can make
+/// room for it. The log is on the same full disk, so the dirty values cannot grow much further
+/// then.
 fn awaits_checkpoint(state: &State, checkpoints: &Checkpoints, bytes_max: u64) -> bool {
-    checkpoints.is_in_progress() && state.store.values().dirty_bytes() > bytes_max
+    let is_promising = checkpoints.is_in_progress() && !checkpoints.is_retrying();
+    is_promising && state.store.values().dirty_bytes() > bytes_max
 }
 
 /// For how long a node has stalled.

@@ -62,8 +62,8 @@ struct Cluster {
     /// The kind of job that does not run, and those jobs.
     held_kind: Option<JobKind>,
     held_jobs: Vec<(usize, Job)>,
-    holds_saves: bool,
-    held_saves: Vec<(usize, Box<Snapshot>)>,
+    holds_checkpoints: bool,
+    held_checkpoints: Vec<(usize, Box<Snapshot>)>,
     down: Option<usize>,
     replies: Vec<(Ticket, Response)>,
     events: Vec<WatchEvent>,
@@ -140,7 +140,9 @@ impl Cluster {
             {
                 self.inputs.push((node, Input::JobDone(job.run(&MemoryDirectory::new()))));
             }
-            for (node, mut snapshot) in self.held_saves.extract_if(.., |_| !self.holds_saves) {
+            for (node, mut snapshot) in
+                self.held_checkpoints.extract_if(.., |_| !self.holds_checkpoints)
+            {
                 flush_values(&mut snapshot.store, &mut self.nodes[node].1, u64::MAX).unwrap();
                 let files = snapshot.store.values().files().clone();
                 let committed = StorageInput::CheckpointCommitted { files, first_segment: 1 };
@@ -155,7 +157,7 @@ impl Cluster {
         let Effects { write, send, jobs, reply, watch, .. } = node.effects();
         if let Some(write) = write {
             self.inputs.push((index, Input::Persisted(write.seq)));
-            self.held_saves.extend(write.snapshot.map(|snapshot| (index, snapshot)));
+            self.held_checkpoints.extend(write.snapshot.map(|snapshot| (index, snapshot)));
         }
         self.held_jobs.extend(jobs.into_iter().map(|job| (index, job)));
         self.inputs.extend(
@@ -280,13 +282,13 @@ fn corrupt_value_ends_a_watch_before_any_later_change_or_progress() {
 #[test]
 fn save_that_ends_while_a_job_applies_is_not_lost() {
     let mut cluster =
-        Cluster { held_kind: Some(JobKind::Apply), holds_saves: true, ..Cluster::new(1) };
+        Cluster { held_kind: Some(JobKind::Apply), holds_checkpoints: true, ..Cluster::new(1) };
     cluster.call(0, put("c", "c")).unwrap();
     cluster.inputs.push((0, Input::Snapshot));
     cluster.submit(0, compare("a", "a"));
     cluster.run(STEP * 8);
-    assert_eq!((cluster.held_jobs.len(), cluster.held_saves.len()), (1, 1));
-    cluster.holds_saves = false;
+    assert_eq!((cluster.held_jobs.len(), cluster.held_checkpoints.len()), (1, 1));
+    cluster.holds_checkpoints = false;
     cluster.run(STEP * 4);
     cluster.held_kind = None;
     cluster.run(STEP * 4);
@@ -296,8 +298,8 @@ fn save_that_ends_while_a_job_applies_is_not_lost() {
 
 /// fastetcd #14: a full disk could not even delete.
 #[test]
-fn slow_save_holds_back_only_puts_and_a_failed_one_holds_back_nothing() {
-    let mut cluster = Cluster { holds_saves: true, ..Cluster::new(1) };
+fn slow_checkpoint_holds_back_only_puts_and_a_failed_one_holds_back_nothing() {
+    let mut cluster = Cluster { holds_checkpoints: true, ..Cluster::new(1) };
     (0..6).for_each(|number| _ = cluster.call(0, put(&format!("key {number}"), "x")).unwrap());
     let waiting = cluster.submit(0, put("late", "x"));
     cluster.call(0, Write::delete("a".into(), Condition::Any)).unwrap();
@@ -309,9 +311,43 @@ fn slow_save_holds_back_only_puts_and_a_failed_one_holds_back_nothing() {
     assert!(cluster.nodes[0].0.waits().waited_us[Wait::Checkpoint as usize] > 0);
 }
 
+/// A cluster whose checkpoint has failed while files were being deleted, so that it is retried at
+/// once.
+fn cluster_with_a_retried_checkpoint() -> Cluster {
+    let mut cluster = Cluster { holds_checkpoints: true, ..Cluster::new(1) };
+    (0..6).for_each(|number| _ = cluster.call(0, put(&format!("key {number}"), "x")).unwrap());
+    fail_checkpoint_while_deleting(&mut cluster);
+    cluster
+}
+
+fn fail_checkpoint_while_deleting(cluster: &mut Cluster) {
+    let shortage = Shortage { missing_bytes: 1, is_deleting: true, spares: 0 };
+    cluster.inputs.push((0, StorageInput::CheckpointFailed(shortage).into()));
+    cluster.run(STEP * 2);
+}
+
 #[test]
-fn long_save_only_slows_puts_while_there_is_memory_for_them() {
-    let mut cluster = Cluster { holds_saves: true, ..Cluster::new(1) };
+fn retried_checkpoint_holds_back_nothing() {
+    let mut cluster = cluster_with_a_retried_checkpoint();
+    let ticket = cluster.submit(0, put("late", "x"));
+    cluster.run(STEP * 8);
+    assert!(cluster.reply(ticket).unwrap().is_ok());
+}
+
+#[test]
+fn newer_checkpoint_replaces_one_that_is_retried_without_a_pause() {
+    let mut cluster = cluster_with_a_retried_checkpoint();
+    cluster.call(0, Write::delete("a".into(), Condition::Any)).unwrap();
+    cluster.inputs.push((0, Input::Snapshot));
+    cluster.run(STEP * 2);
+    fail_checkpoint_while_deleting(&mut cluster);
+    let (_, newest) = cluster.held_checkpoints.last().unwrap();
+    assert_eq!(newest.store.len(), 2 + 6 - 1);
+}
+
+#[test]
+fn long_checkpoint_only_slows_puts_while_there_is_memory_for_them() {
+    let mut cluster = Cluster { holds_checkpoints: true, ..Cluster::new(1) };
     cluster.call(0, put("c", "7 bytes")).unwrap();
     let ticket = cluster.submit(0, put("d", "d"));
     cluster.run(STEP * 8);
@@ -321,12 +357,12 @@ fn long_save_only_slows_puts_while_there_is_memory_for_them() {
 }
 
 #[test]
-fn follower_stops_applying_at_the_limit_of_unsaved_values() {
-    let mut cluster = Cluster { holds_saves: true, ..Cluster::new(3) };
+fn follower_stops_applying_at_the_limit_of_dirty_values() {
+    let mut cluster = Cluster { holds_checkpoints: true, ..Cluster::new(3) };
     cluster.nodes[0].0.state.config.limits.values.dirty_bytes_max = u64::MAX;
     (0..10).for_each(|number| _ = cluster.call(0, put(&format!("key {number}"), "x")).unwrap());
     assert_eq!(cluster.nodes[1].0.store().len(), 2 + 7);
-    cluster.holds_saves = false;
+    cluster.holds_checkpoints = false;
     cluster.run(SECOND);
     assert_eq!(cluster.nodes[1].0.store().len(), 2 + 10);
 }

@@ -312,6 +312,9 @@ impl Writer {
         self.poll_checkpoint()?;
         let mut jobs: Vec<Job> = first.into_iter().chain(self.deferred.drain(..)).collect();
         jobs.extend(self.jobs.try_iter());
+        // A commit goes first, because on a full disk a write may wait for the space that it frees.
+        // The checkpoint's own entries were made durable by an earlier batch.
+        jobs.sort_by_key(|job| !matches!(job, Job::Task(StorageTask::CommitCheckpoint)));
         let mut durable = None;
         for job in jobs {
             match job {
