@@ -52,6 +52,14 @@ fn only_blocks_compress() {
 }
 
 #[test]
+fn the_planner_knows_nothing_of_kubernetes() {
+    let found = code_lines("core/src/client", |line| {
+        line.contains("/registry") || line.to_lowercase().contains("kubernetes")
+    });
+    assert_none(&found, "put this into display/src/kubernetes");
+}
+
+#[test]
 fn top_level_modules_form_no_cycle() {
     let mut found = Vec::new();
     for root in crate_roots() {

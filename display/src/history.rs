@@ -5,12 +5,13 @@
 //! the mark would make Kubernetes delete everything again.
 
 use crate::escape;
+use crate::kubernetes::{self, NAMESPACES, marks_namespace, namespace_of};
 use crate::value::{Value, diff};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::{Filter, Goal, NAMESPACES, Selection, Step, namespace_of};
+use raft_kv_core::client::plan::{Filter, Goal, Selection};
 use raft_kv_core::id::Revision;
 use raft_kv_core::store::changes::StampedChange;
-use raft_kv_core::store::range::{Item, KeyRange};
+use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::stamp::Stamp;
 use raft_kv_core::time::UnixTime;
 use std::collections::{BTreeMap, VecDeque};
@@ -137,7 +138,8 @@ impl Row {
         if self.namespace.is_none() {
             return Selection { filter: filter.clone(), ..Selection::new(goal, keys) };
         }
-        let filter = Filter { namespace: self.namespace.clone(), ..Filter::default() };
+        let namespace = self.namespace.clone().map(kubernetes::namespace);
+        let filter = Filter { namespace, ..Filter::default() };
         let keys = KeyRange::Prefix(filter.prefix());
         Selection { filter, ..Selection::new(goal, keys) }
     }
@@ -242,44 +244,6 @@ pub fn folder_length(key: &[u8]) -> usize {
     key.iter().rposition(|byte| *byte == b'/').map_or(0, |index| index + 1)
 }
 
-/// Whether `item` is a Kubernetes namespace that is being deleted.
-pub fn marks_namespace(item: &Item) -> bool {
-    item.key.starts_with(NAMESPACES) && Value::of(item).is_terminating()
-}
-
-/// What Kubernetes may do to the objects that a plan puts back.
-#[derive(Debug, Default)]
-pub struct Warnings {
-    /// The first object that returns with a `deletionTimestamp`.
-    marked: Option<Bytes>,
-    has_namespace: bool,
-}
-
-impl Warnings {
-    /// Adds a step of the plan.
-    pub fn add(&mut self, step: &Step) {
-        let Some(old) = step.old.as_ref().filter(|_| step.skip.is_none()) else { return };
-        self.has_namespace |= step.key.starts_with(NAMESPACES) && step.new.is_none();
-        if self.marked.is_none() && Value::of(old).is_terminating() {
-            self.marked = Some(step.key.clone());
-        }
-    }
-
-    /// Each says what may happen, and what to do.
-    pub fn texts(&self) -> impl Iterator<Item = String> {
-        let marked = self.marked.iter().map(|key| {
-            format!(
-                "{} was already marked for deletion, so Kubernetes will delete it again; also take \
-                 back the earlier change that set its deletionTimestamp",
-                escape::label(key)
-            )
-        });
-        let owned = "Kubernetes may delete or replace objects that have an owner, such as a \
-                     Deployment's pods; to keep them, stop kube-controller-manager meanwhile";
-        marked.chain(self.has_namespace.then(|| owned.to_owned()))
-    }
-}
-
 /// What a put has written, on one line: the first changed field, or else the start of the value.
 pub fn detail(new: Value<'_>, previous: Option<Value<'_>>) -> String {
     let change = previous.and_then(|previous| diff::summary(previous, new));
@@ -289,6 +253,7 @@ pub fn detail(new: Value<'_>, previous: Option<Value<'_>>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raft_kv_core::store::range::Item;
 
     const MARKED: &str = r#"{"metadata":{"deletionTimestamp":"2027-01-01T00:00:00Z"}}"#;
 

@@ -5,12 +5,11 @@
 pub mod diff;
 mod json;
 mod kubernetes;
-mod protobuf;
 mod schema;
 mod secret;
 
 use super::escape;
-use kubernetes::Object;
+use crate::kubernetes::Envelope;
 use raft_kv_core::store::range::Item;
 use std::hash::{DefaultHasher, Hasher};
 use std::ops::Range;
@@ -91,17 +90,6 @@ impl<'a> Value<'a> {
         !self.is_masked && self.object().is_none()
     }
 
-    /// Whether this is a Kubernetes object with a `deletionTimestamp`.
-    pub fn is_terminating(self) -> bool {
-        const FIELD: &str = "deletionTimestamp";
-        self.object().map(|object| object.is_terminating()).unwrap_or_else(|| {
-            let text = str::from_utf8(self.bytes).ok();
-            let text = text.filter(|text| text.len() <= DECODED_BYTES_MAX && text.contains(FIELD));
-            let json = text.and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
-            json.is_some_and(|json| json["metadata"][FIELD].is_string())
-        })
-    }
-
     /// The whole value in its most readable format, with spaces for its line breaks.
     pub fn on_one_line(self) -> String {
         let lines = self.lines(Format::Decoded);
@@ -111,7 +99,7 @@ impl<'a> Value<'a> {
     /// A short description, or the start of the value.
     pub fn preview(self) -> String {
         match self.object() {
-            Some(object) => object.title(),
+            Some(object) => kubernetes::title(&object),
             None if self.is_masked => MASK.to_owned(),
             None => escape::preview(self.bytes),
         }
@@ -130,8 +118,8 @@ impl<'a> Value<'a> {
         Formatted { text: format_window(bytes, format, window), format, formats, part, parts }
     }
 
-    fn object(self) -> Option<Object<'a>> {
-        Object::parse(self.bytes).filter(|_| self.bytes.len() <= DECODED_BYTES_MAX)
+    fn object(self) -> Option<Envelope<'a>> {
+        Envelope::parse(self.bytes).filter(|_| self.bytes.len() <= DECODED_BYTES_MAX)
     }
 
     fn formats(self) -> Vec<Format> {
@@ -151,7 +139,7 @@ impl<'a> Value<'a> {
 
     fn outline(self) -> Vec<Line> {
         match self.object() {
-            Some(object) => object.outline(self.is_masked),
+            Some(object) => kubernetes::outline(&object, self.is_masked),
             None => secret::outline(self.bytes),
         }
     }

@@ -129,7 +129,7 @@ fn key_browser_reverts_a_deleted_folder_and_links_to_its_past(page: &Page) {
     click(page, "#keys dialog", "Include conflicts");
     expect(page, "#editor-message", "1 to overwrite");
     click(page, "#keys dialog", "Undo");
-    expect(page, "#notice", "Put back 1 key");
+    expect(page, "#notice", "Deleted 1 key");
     assert_eq!(run(&cluster, "list app/"), "app/a\t1\napp/b\t2");
 
     assert_eq!(page.fragment(), "#cluster/keys/app/");

@@ -1,9 +1,11 @@
 //! Who changed what, and taking it back: `history`, `diff`, `undo`, `revert` and `usage`.
 
 use crate::auth::{PASSWORD, cli, enable, ok};
-use crate::harness::{Cluster, cli_command, wait_until};
+use crate::harness::{Cluster, cli_command, skipped, wait_until};
 use serde_json::{Value, json};
+use std::fs::{self, Permissions};
 use std::io::{Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::process::Stdio;
 
 fn json_lines(cluster: &Cluster, line: &str) -> Vec<Value> {
@@ -123,14 +125,20 @@ fn a_key_that_has_changed_is_skipped_unless_it_is_overwritten_and_the_exit_code_
     assert_eq!(field(&cluster, "undo 7 --yes --overwrite", "reverted"), json!([1]));
     assert_eq!(cli(&cluster, "revert k/ --revision 6").code, 2);
     assert_eq!(ok(&cluster, "list"), before);
-    ok(&cluster, "undo 9,11 --yes");
+    // The transactions of the revert overlap, so their order is not fixed.
+    let created = |key| json_lines(&cluster, &format!("get {key}"))[0]["create_revision"].as_u64();
+    let mut revisions = ["k1", "k5"].map(|key| created(key).unwrap());
+    revisions.sort_unstable();
+    ok(&cluster, &format!("undo {},{} --yes", revisions[0], revisions[1]));
     assert_eq!(ok(&cluster, "list --keys-only"), "k3\nk4\n");
 }
 
-#[test]
-fn a_plan_that_has_stopped_at_the_quota_is_finished_without_any_history() {
+/// Returns a cluster in which `undo 9` has put back some of `k1` to `k7`, and the plan's file.
+fn with_undo_stopped_at_the_quota() -> (Cluster, String) {
     let mut cluster = Cluster::with_size(1, 0);
     cluster.add_flags(["--quota", "1MiB", "--max-txn-ops", "2", "--undo-retention", "off"]);
+    // The transactions then do not overlap, so the first is the one that fits.
+    cluster.add_flags(["--max-request-bytes", "250KiB"]);
     cluster.start_node(1);
     let value = "x".repeat(100_000);
     let fill = |name| (1..=7).for_each(|it| drop(ok(&cluster, &format!("set {name}{it} {value}"))));
@@ -139,16 +147,105 @@ fn a_plan_that_has_stopped_at_the_quota_is_finished_without_any_history() {
     fill("other");
     let stopped = cli(&cluster, "undo 9 --yes");
     assert_eq!(stopped.code, 8, "{stopped:?}");
-    let file = stopped.stderr.trim_end().rsplit_once("--resume ").unwrap().1;
+    let file = stopped.stderr.trim_end().rsplit_once("--resume ").unwrap().1.to_owned();
+    (cluster, file)
+}
+
+#[test]
+fn a_plan_that_has_stopped_at_the_quota_is_finished_and_checked_without_any_history() {
+    let (cluster, file) = with_undo_stopped_at_the_quota();
     ok(&cluster, "compact");
     assert_eq!(cli(&cluster, "undo 9 --yes").code, 8, "the same command finds the plan");
     let resume = format!("undo --resume {file} --yes");
     assert_eq!(cli(&Cluster::start_with_size(1, 0), &resume).code, 9);
     ok(&cluster, "delete other --prefix");
     ok(&cluster, "delete k1");
-    ok(&cluster, &resume);
+    let resumed = cli(&cluster, &resume);
+    assert_eq!((resumed.code, &*resumed.stdout), (4, "lost\tk1\tit was deleted again\n"));
+    assert!(resumed.stderr.contains("1 key did not stay so"), "{resumed:?}");
     assert_eq!(ok(&cluster, "list --keys-only"), "k2\nk3\nk4\nk5\nk6\nk7\n");
-    assert!(!std::fs::exists(file).unwrap());
+    assert!(!fs::exists(file).unwrap());
+}
+
+#[test]
+fn a_resumed_undo_names_the_revisions_of_all_its_runs() {
+    let (cluster, file) = with_undo_stopped_at_the_quota();
+    // A crash can cut off the last entry of the journal.
+    write!(fs::File::options().append(true).open(&file).unwrap(), r#"{{"revi"#).unwrap();
+    ok(&cluster, "delete other --prefix");
+    let revisions = field(&cluster, "undo 9 --yes", "revisions");
+    let undone = ok(&cluster, &format!("undo {} --yes", revisions[0].as_str().unwrap()));
+    assert!(undone.starts_with("OK (deleted 7 keys at revisions "), "{undone}");
+    assert_eq!(ok(&cluster, "list"), "");
+}
+
+#[test]
+fn a_plan_that_others_may_have_written_is_neither_executed_nor_recommended() {
+    let (cluster, file) = with_undo_stopped_at_the_quota();
+    ok(&cluster, "delete other --prefix");
+    let before = ok(&cluster, "list --keys-only");
+    let assert_refused = |reason: &str| {
+        let refused = cli(&cluster, "undo 9 --yes");
+        assert!(refused.code == 1 && refused.stderr.contains(reason), "{refused:?}");
+        assert!(!cli(&cluster, "undo 2 --dry-run").stderr.contains(&file));
+        assert_eq!(ok(&cluster, "list --keys-only"), before);
+    };
+    assert!(cli(&cluster, "undo 2 --dry-run").stderr.contains(&file));
+    fs::set_permissions(&file, Permissions::from_mode(0o620)).unwrap();
+    assert_refused("other users can write to it");
+    fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
+
+    let moved = cluster.dir().join("moved");
+    fs::copy(&file, &moved).unwrap();
+    match chown(&file, Some(fs::metadata(&file).unwrap().uid() + 1), None) {
+        Ok(()) => assert_refused("it belongs to another user"),
+        Err(_) => skipped("a plan of another user, because only root can give a file away"),
+    }
+    fs::remove_file(&file).unwrap();
+    symlink(&moved, &file).unwrap();
+    assert_refused("it is not a regular file");
+    fs::remove_file(&file).unwrap();
+}
+
+#[test]
+fn a_selection_that_matches_nothing_is_an_error_but_one_that_needs_no_write_is_not() {
+    let cluster = Cluster::start_with_size(1, 0);
+    ok(&cluster, "set k v");
+    for line in ["undo 2 --by nobody", "undo 2 --namespace typo", "revert typo --revision 1"] {
+        assert_eq!(cli(&cluster, &format!("{line} --yes")).code, 3, "{line}");
+    }
+    assert_eq!(ok(&cluster, "revert k --revision 2 --yes"), "OK (wrote nothing)\n");
+    assert_eq!(ok(&cluster, "undo 2 --yes"), "OK (deleted 1 key at revision 3)\n");
+    assert_eq!(ok(&cluster, "undo 2 --yes"), "OK (wrote nothing)\n");
+}
+
+#[test]
+fn kubernetes_objects_return_in_layers_and_a_service_only_if_its_address_is_free() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let service = r#"{"spec":{"clusterIP":"10.0.0.7"}}"#;
+    for (key, value) in [
+        ("namespaces/shop", "{}"),
+        ("pods/shop/pod", r#"{"metadata":{"ownerReferences":[{"uid":"job"}]}}"#),
+        ("jobs/shop/job", r#"{"metadata":{"uid":"job"}}"#),
+        ("services/specs/shop/web", service),
+    ] {
+        ok(&cluster, &format!("set /registry/{key} {value}"));
+    }
+    ok(&cluster, "delete /registry/ --prefix");
+    ok(&cluster, &format!("set /registry/services/specs/other/web {service}"));
+    let revert = "revert /registry/ --prefix --namespace shop --revision 5";
+    assert!(ok(&cluster, &format!("{revert} --conflicting-services --dry-run")).contains("4 to c"));
+
+    let result = cli(&cluster, &format!("{revert} --yes"));
+    assert!(result.code == 4 && result.stderr.contains("belongs to other/web"), "{result:?}");
+    let history = json_lines(&cluster, "history /registry/ --prefix --revision 7");
+    let written = history.iter().map(|change| json!([change["mod_revision"], change["key"]]));
+    let expected = json!([
+        [8, "/registry/jobs/shop/job"],
+        [9, "/registry/pods/shop/pod"],
+        [10, "/registry/namespaces/shop"],
+    ]);
+    assert_eq!(Value::from_iter(written), expected);
 }
 
 #[test]

@@ -1,29 +1,38 @@
 //! Takes changes back, as new writes to a live store.
 //!
 //! A [`Planner`] turns a [`Selection`] into a *plan*: one [`Step`] for each key. A [`Preview`]
-//! summarizes the steps, and a [`Writer`] executes them. Each works in bounded memory, so a driver
-//! that keeps the steps in a file can handle any number.
+//! summarizes the steps, a [`Writer`] executes them, and a [`Rereader`] finds the keys that have
+//! changed again afterwards. None of them holds all the steps, so a driver that keeps those in a
+//! file can handle any number.
 //!
 //! A step has the value to put back, so the writer needs no history. Its write is conditional on
 //! the version that the planner saw, so it replaces nothing that the preview has not shown, and it
 //! can be repeated after an interruption.
+//!
+//! This module knows nothing of the applications whose keys it writes. A driver that does may skip
+//! steps, reorder them, and divide them into [layers](Step::pause_ms) before it writes them.
 
 mod filter;
+mod journal;
 mod planner;
 mod preview;
+mod rereader;
 mod writer;
 
-pub use filter::{Filter, NAMESPACES, namespace_of};
+pub use filter::{Filter, Namespace};
+pub use journal::{Checkpoint, Journal};
 pub use planner::{Goal, Planner, Selection};
 pub use preview::Preview;
-pub use writer::{Checkpoint, Progress, Writer};
+pub use rereader::{Difference, Rereader};
+pub use writer::{BatchId, Instruction, Writer};
 
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{Incarnation, LeaseId, Revision};
-use crate::request::{Status, TxnLimits};
-use crate::store::range::Item;
+use crate::request::{Request, Status, TxnLimits};
+use crate::store::range::{Item, KeyRange, Range};
 use crate::store::stamp::Stamp;
+use crate::store::txn::{Op, Txn};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -43,6 +52,10 @@ pub struct Step {
     pub is_conflict: bool,
     /// Why the key is left alone, if it is.
     pub skip: Option<Skip>,
+    /// Set if this step begins a *layer*. It is then written only after all earlier steps, and
+    /// after a pause of this many milliseconds, in which watchers can catch up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_ms: Option<u32>,
 }
 
 /// What a plan does to a key, in the order of a preview: what destroys the most comes first.
@@ -68,6 +81,10 @@ pub enum Skip {
     Conflict,
     /// It has changed between the preview and its write.
     Changed,
+    /// Its old value claims a network address or a port that another key has now.
+    AddressTaken,
+    /// It belongs to a key whose address is taken, and is useless without that.
+    OwnerSkipped,
     /// Its old value and its condition together exceed the limit on a request.
     TooLarge,
     /// It has or had a lease, so a running program probably owns it.
@@ -91,11 +108,30 @@ pub struct Header {
     pub title: String,
     /// The number of steps.
     pub steps: u64,
+    /// What the preview warns of.
+    pub warnings: Vec<String>,
+    /// How long to wait after the last write before the keys are read again, in milliseconds.
+    pub reread_after_ms: u32,
+    /// See [`Selection::includes_taken_addresses`].
+    pub includes_taken_addresses: bool,
 }
 
 impl Header {
     /// The version of the file format.
     pub const FORMAT: u32 = 1;
+
+    /// The header of a plan for `selection`, before it has any steps.
+    pub fn new(cluster: Incarnation, selection: &Selection) -> Self {
+        Self {
+            format: Self::FORMAT,
+            cluster,
+            title: selection.goal.to_string(),
+            steps: 0,
+            warnings: Vec::new(),
+            reread_after_ms: 0,
+            includes_taken_addresses: selection.includes_taken_addresses,
+        }
+    }
 
     /// Checks that a node belongs to the plan's cluster. A driver asks before each write, because
     /// a connection may have been made anew, and the condition of an absent key holds anywhere.
@@ -166,6 +202,14 @@ fn is_same(one: &Option<Item>, other: &Option<Item>) -> bool {
     one == other
 }
 
+/// Reads the keys of `steps` without their values, in one transaction.
+fn read_revisions<'a>(steps: impl Iterator<Item = &'a Step>) -> Request {
+    let read = |step: &Step| {
+        Op::Range(Range { keys_only: true, ..Range::new(KeyRange::Key(step.key.clone())) })
+    };
+    Txn { success: steps.map(read).collect(), ..Txn::default() }.into()
+}
+
 /// How full a transaction is.
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
@@ -177,8 +221,9 @@ impl Load {
     /// Adds `step`. Returns `false` if it does not fit, and so starts the next transaction.
     fn add(&mut self, step: &Step, limits: TxnLimits) -> bool {
         let bytes = step.txn_bytes();
-        let fits = self.operations == 0
-            || (self.operations < limits.operations_max && self.bytes + bytes <= limits.bytes_max);
+        let has_room =
+            self.operations < limits.operations_max && self.bytes + bytes <= limits.bytes_max;
+        let fits = self.operations == 0 || (has_room && step.pause_ms.is_none());
         let before = if fits { *self } else { Self::default() };
         *self = Self { operations: before.operations + 1, bytes: before.bytes + bytes };
         fits
@@ -204,6 +249,8 @@ impl fmt::Display for Skip {
         f.write_str(match self {
             Self::Conflict => "it has a later change",
             Self::Changed => "it has changed since the preview",
+            Self::AddressTaken => "its address or its port is in use",
+            Self::OwnerSkipped => "its owner is skipped",
             Self::TooLarge => "its value is too large",
             Self::Leased => "it has or had a lease",
             Self::LeaseEnded => "its lease has ended",

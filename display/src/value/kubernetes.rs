@@ -1,15 +1,11 @@
 //! Shows the protobuf objects that Kubernetes stores as an outline that resembles YAML.
-//!
-//! A value is the bytes `k8s\0` and a `runtime.Unknown` message, which has the object's type and
-//! its encoding. See "Protobuf encoding" in Kubernetes' API Concepts.
 
-use super::protobuf::{Content, Fields};
 use super::schema::{self, Field, Message};
 use super::{Line, secret};
 use crate::escape;
+use crate::kubernetes::Envelope;
+use crate::protobuf::{Content, Fields};
 use std::time::{Duration, UNIX_EPOCH};
-
-pub(super) const MAGIC: &[u8] = b"k8s\0";
 
 /// Deeper messages are shown as bytes, which bounds the recursion.
 const DEPTH_MAX: usize = 24;
@@ -26,45 +22,26 @@ const SECONDS_MAX: u64 = 253_402_300_799;
 /// The type of a field that the schema does not list.
 const UNKNOWN: &str = "*";
 
-/// An object in its envelope.
-pub(super) struct Object<'a> {
-    api_version: &'a [u8],
-    kind: &'a [u8],
-    fields: Fields<'a>,
+/// The kind and the name.
+pub(super) fn title(object: &Envelope<'_>) -> String {
+    let name = Fields::parse(object.fields.bytes(1)).map(|metadata| metadata.bytes(1));
+    format!("{} {}", escape::label(object.kind), escape::label(name.unwrap_or_default()))
 }
 
-impl<'a> Object<'a> {
-    pub(super) fn parse(value: &'a [u8]) -> Option<Self> {
-        let envelope = Fields::parse(value.strip_prefix(MAGIC)?)?;
-        let (of, fields) = (Fields::parse(envelope.bytes(1))?, Fields::parse(envelope.bytes(2))?);
-        Some(Self { api_version: of.bytes(1), kind: of.bytes(2), fields })
+/// Masking hides all fields that have no known meaning, and the values of all maps but labels.
+/// These include a Secret's data, and the annotation in which kubectl keeps a copy of it.
+pub(super) fn outline(object: &Envelope<'_>, is_masked: bool) -> Vec<Line> {
+    let api_version = escape::label(object.api_version);
+    let kind = escape::label(object.kind);
+    let mut outline = Outline { lines: Vec::new(), is_masked };
+    outline.push(0, &format!("apiVersion: {api_version}"));
+    outline.push(0, &format!("kind: {kind}"));
+    let message = schema::message(&format!("{api_version}/{kind}"));
+    outline.message(0, message.or(schema::message("Unknown")), object.fields.clone());
+    if outline.is_full() {
+        outline.lines.push(Line::new("… The rest is too long. Show the value as hex.".into()));
     }
-
-    /// The kind and the name.
-    pub(super) fn title(&self) -> String {
-        let name = Fields::parse(self.fields.bytes(1)).map(|metadata| metadata.bytes(1));
-        format!("{} {}", escape::label(self.kind), escape::label(name.unwrap_or_default()))
-    }
-
-    /// Whether the metadata has a `deletionTimestamp`.
-    pub(super) fn is_terminating(&self) -> bool {
-        Fields::parse(self.fields.bytes(1)).is_some_and(|metadata| !metadata.bytes(9).is_empty())
-    }
-
-    /// Masking hides all fields that have no known meaning, and the values of all maps but labels.
-    /// These include a Secret's data, and the annotation in which kubectl keeps a copy of it.
-    pub(super) fn outline(&self, is_masked: bool) -> Vec<Line> {
-        let (api_version, kind) = (escape::label(self.api_version), escape::label(self.kind));
-        let mut outline = Outline { lines: Vec::new(), is_masked };
-        outline.push(0, &format!("apiVersion: {api_version}"));
-        outline.push(0, &format!("kind: {kind}"));
-        let message = schema::message(&format!("{api_version}/{kind}"));
-        outline.message(0, message.or(schema::message("Unknown")), self.fields.clone());
-        if outline.is_full() {
-            outline.lines.push(Line::new("… The rest is too long. Show the value as hex.".into()));
-        }
-        outline.lines
-    }
+    outline.lines
 }
 
 struct Outline {

@@ -2,8 +2,8 @@
 //!
 //! The mask protects against onlookers and screenshots. Only permissions keep a value from a user.
 
-use super::{DECODED_BYTES_MAX, Line, kubernetes};
-use crate::escape;
+use super::{DECODED_BYTES_MAX, Line};
+use crate::{escape, kubernetes};
 use serde_json::Value as Json;
 
 /// The fields of a Secret in JSON that are shown, and those of its metadata.

@@ -29,7 +29,7 @@ fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
 
 fn envelope(kind: &str, object: &[u8]) -> Vec<u8> {
     let of = [field(1, b"v1"), field(2, kind.as_bytes())].concat();
-    [kubernetes::MAGIC, &field(1, &of), &field(2, object)].concat()
+    [crate::kubernetes::MAGIC, &field(1, &of), &field(2, object)].concat()
 }
 
 #[test]

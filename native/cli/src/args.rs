@@ -33,8 +33,8 @@ Exit codes:
   0  done
   1  anything else, such as a rejected membership change
   2  usage: unknown flag, bad value
-  3  key, lease, user or role not found
-  4  condition failed, or an undo or a revert has left changed keys alone
+  3  key, lease, user or role not found, or nothing matches an undo or a revert
+  4  condition failed, or an undo or a revert has left keys alone, or they did not stay
   5  no leader, no quorum or no node reachable: nothing was done
   6  outcome unknown: the request may or may not take effect
   7  denied: no log-in, a wrong password or a missing permission

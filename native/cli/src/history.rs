@@ -16,6 +16,7 @@ use raft_kv_core::store::changes::{ChangeQuery, Moment, StampedChange};
 use raft_kv_core::store::command::{History, Read};
 use raft_kv_core::time::UnixTime;
 use raft_kv_display::history::{Row, Rows, detail, revisions};
+use raft_kv_display::kubernetes;
 use raft_kv_display::value::Value;
 use raft_kv_display::value::diff::{self, Mark};
 use raft_kv_net::clock::format_time;
@@ -135,7 +136,7 @@ impl KeyFilterArgs {
     fn filter(&self) -> Filter {
         let [patterns, excluded] =
             [&self.patterns, &self.exclude].map(|it| it.iter().cloned().map(bytes).collect());
-        let namespace = self.namespace.clone().map(bytes);
+        let namespace = self.namespace.clone().map(bytes).map(kubernetes::namespace);
         Filter { patterns, excluded, namespace, ..Filter::default() }
     }
 }
@@ -361,7 +362,7 @@ impl UndoFlags {
         let prefix = (!is_implied).then(|| Bytes::from([keys.start(), &b"*"[..]].concat()));
         let flags = (patterns.iter().chain(&prefix).map(|it| flag("match", it)))
             .chain(excluded.iter().map(|it| flag("exclude", it)))
-            .chain(namespace.iter().map(|it| flag("namespace", it)))
+            .chain(namespace.iter().map(|namespace| flag("namespace", &namespace.name)))
             .chain(user.iter().map(|it| flag("by", it.as_bytes())));
         let is_exact = matches!(keys, KeyRange::Prefix(_)) && (is_implied || patterns.is_empty());
         Self { source: source.flags(flag), filter: is_exact.then(|| flags.collect()) }

@@ -2,6 +2,7 @@
 
 pub(super) use raft_kv_core::text::size;
 pub(super) use raft_kv_display::escape::key as escape;
+pub(super) use raft_kv_display::outcome::count_keys;
 
 use super::error::exit_code;
 use raft_kv_client::ClientError;
@@ -199,11 +200,6 @@ struct ItemWithEvent<'a> {
 /// Names the kind of change that produced `item`.
 pub(super) fn event_name(item: &Item) -> &'static str {
     if item.value.is_some() { "put" } else { "delete" }
-}
-
-/// Formats "1 key" or "2 keys".
-pub(super) fn count_keys(count: u64) -> String {
-    format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
 /// Prints a warning to standard error, even with `--json`.

@@ -1,5 +1,6 @@
 //! `raft-cli undo` and `revert`: two ways to make a plan, and one way to confirm and write it.
 
+mod execution;
 mod file;
 
 use super::error::CliError;
@@ -8,19 +9,25 @@ use super::output::{Output, count_keys, escape, warn};
 use super::past::{Past, SourceArgs, respond};
 use super::shared::{EXIT_IDENTITY, EXIT_OTHER};
 use clap::Args;
+use execution::Execution;
 use file::{Draft, PlanFile};
 use raft_kv_backup::Progress;
 use raft_kv_client::{Client, ClientError, Error, KeyRange, Request};
-use raft_kv_core::client::plan::{Action, Goal, Header, Preview, Selection, Skip, Step, Writer};
+use raft_kv_core::client::Pages;
+use raft_kv_core::client::plan::{Action, Goal, Header, Journal, Selection, Skip, Step};
+use raft_kv_core::config::Limits;
 use raft_kv_core::error::AuthError;
 use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::request::{Status, TxnLimits};
+use raft_kv_core::request::Status;
 use raft_kv_core::store::changes::Moment;
 use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::Range;
 use raft_kv_core::time::UnixTime;
-use raft_kv_display::history::{Warnings, revisions};
+use raft_kv_display::history::revisions;
+use raft_kv_display::kubernetes::Review;
+use raft_kv_display::outcome::Outcome;
 use raft_kv_net::clock::parse_time;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
@@ -32,8 +39,10 @@ Examples:
   raft-cli undo 30m..10m --by ann --match 'app/*' --dry-run
 Shows what it will write, and asks. A key with a later change is a conflict. Such keys, and those
 that change after the preview, are listed and left alone, and the exit code is then 4. Keys of locks
-and elections are never written. The plan is saved before its first write, so it can be finished
-after an interruption, whatever has been compacted. An undo makes revisions, which can be undone.";
+and elections are never written. Kubernetes' objects return owners first, and their namespace last.
+At the end the keys are read again, and the exit code is 4 too if any was deleted or replaced. The
+plan is saved before its first write, so it can be finished after an interruption, whatever has been
+compacted. An undo makes revisions, which can be undone.";
 
 pub(super) const REVERT_EXAMPLES: &str = "\
 Examples:
@@ -56,7 +65,8 @@ pub(super) struct UndoArgs {
     overwrite: bool,
     /// Finish the saved plan of an undo or a revert
     #[arg(long, value_name = "FILE")]
-    #[arg(conflicts_with_all = ["span", "overwrite", "leased", "KeyFilterArgs", "by", "deletes"])]
+    #[arg(conflicts_with_all = ["span", "overwrite", "leased", "conflicting_services"])]
+    #[arg(conflicts_with_all = ["KeyFilterArgs", "by", "deletes"])]
     resume: Option<PathBuf>,
     #[command(flatten)]
     plan: PlanArgs,
@@ -79,6 +89,9 @@ struct PlanArgs {
     /// Also write keys that have or had a lease, if that lease still exists
     #[arg(long)]
     leased: bool,
+    /// Also put back Kubernetes Services whose cluster IP or node port another Service has now
+    #[arg(long)]
+    conflicting_services: bool,
     /// Only show the whole preview
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
@@ -111,7 +124,7 @@ pub(super) async fn undo(args: UndoArgs, client: &Client, output: &Output) -> Re
     let UndoArgs { span, overwrite, resume, plan, filter, source } = args;
     let run = Run::new(plan, client, output).await?;
     if let Some(path) = resume {
-        return run.finish(PlanFile::open(&path)?).await;
+        return run.finish(PlanFile::open(&path, run.status.txn_limits)?).await;
     }
     let command = format!("{:?}", (&span, overwrite, &filter, &source));
     let mut filter = filter.filter();
@@ -142,7 +155,7 @@ pub(super) async fn undo(args: UndoArgs, client: &Client, output: &Output) -> Re
             let message = "you may not read all of these keys; narrow them with --match 'PREFIX*'";
             Err(CliError::reworded(&denial, message.to_owned()))
         }
-        plan => run.finish(plan?).await,
+        plan => run.finish(plan?.ok_or_else(nothing_matches)?).await,
     }
 }
 
@@ -154,10 +167,16 @@ pub(super) async fn revert(
     let run = Run::new(plan, client, output).await?;
     let select = async |past: &mut Past<'_>| state.select(past).await;
     let plan = run.plan(&format!("{state:?}"), state.source.clone(), select).await?;
-    if plan.header.steps == 0 {
+    if plan.as_ref().is_none_or(|plan| plan.header.steps == 0) {
         state.check_empty()?;
     }
-    run.finish(plan).await
+    run.finish(plan.ok_or_else(nothing_matches)?).await
+}
+
+fn nothing_matches() -> CliError {
+    let message = "the selection matches nothing, so nothing was written; check the keys, the \
+                   revisions and the filters with raft-cli history";
+    CliError::reworded(&Error::NotFound.into(), message.to_owned())
 }
 
 /// What both commands do alike.
@@ -175,23 +194,26 @@ impl<'a> Run<'a> {
         Ok(Self { args, client, output, status: client.call(Request::Status).await? })
     }
 
-    /// Makes the plan, unless the same `command` has left an unfinished one.
+    /// Makes the plan, unless the same `command` has left an unfinished one. Returns `None` if the
+    /// selection matches nothing.
     async fn plan(
         &self,
         command: &str,
         source: SourceArgs,
         select: impl AsyncFnOnce(&mut Past<'_>) -> Result<Selection, CliError>,
-    ) -> Result<PlanFile, CliError> {
-        let (cluster, leased) = (self.status.configuration.cluster_incarnation, self.args.leased);
+    ) -> Result<Option<PlanFile>, CliError> {
+        let cluster = self.status.configuration.cluster_incarnation;
+        let limits = self.status.txn_limits;
+        let PlanArgs { leased, conflicting_services, .. } = self.args;
         let dir = self.args.plan_dir.clone().unwrap_or_else(file::default_dir);
-        let path = file::path(&dir, cluster, (command, leased));
-        if path.exists() {
+        let path = file::path(&dir, cluster, (command, leased, conflicting_services));
+        if let Some(plan) = PlanFile::find(&path, limits)? {
             warn(&format!(
                 "going on with the saved plan {}, which lacks the changes made since; for those, \
                  run the command again afterwards",
                 path.display()
             ));
-            return PlanFile::open(&path);
+            return Ok(Some(plan));
         }
         for other in file::unfinished(&dir, cluster) {
             let other = other.display();
@@ -200,61 +222,84 @@ impl<'a> Run<'a> {
             ));
         }
         let mut past = Past::new(self.client, source, Progress::new(!self.output.json));
-        let selection = Selection { includes_leased: leased, ..select(&mut past).await? };
-        let title = selection.goal.to_string();
-        let header = Header { format: Header::FORMAT, cluster, title, steps: 0 };
-        let mut draft = Draft::new(path, header);
-        past.plan(selection, self.status.txn_limits, |part| draft.add(part)).await?;
-        draft.finish()
+        let selection = Selection {
+            includes_leased: leased,
+            includes_taken_addresses: conflicting_services,
+            ..select(&mut past).await?
+        };
+        let mut header = Header::new(cluster, &selection);
+        let mut draft = Draft::new(path, limits);
+        let mut review = Review::default();
+        let add_part = |part: Vec<Step>| {
+            part.into_iter().try_for_each(|mut step| {
+                review.add(&mut step);
+                draft.add(step)
+            })
+        };
+        let has_changes = past.plan(selection.clone(), limits, add_part).await?;
+        if !has_changes && !self.reverts_existing_key(&selection).await? {
+            return Ok(None);
+        }
+        while let Some(read) = review.next_read() {
+            let response = respond(self.client, read.into()).await?;
+            review.on_response(response).map_err(ClientError::Api)?;
+        }
+        if let Some(placements) = review.finish(&mut header) {
+            draft = draft.rearranged(&placements)?;
+        }
+        draft.finish(header).map(Some)
     }
 
-    /// Shows what is left of a plan, asks, and writes it.
+    /// Whether `selection` is that of a revert, and matches a current key. Such a revert is no
+    /// mistake, even if the key has not changed.
+    async fn reverts_existing_key(&self, selection: &Selection) -> Result<bool, ClientError> {
+        if matches!(selection.goal, Goal::Undo { .. }) {
+            return Ok(false);
+        }
+        for keys in &selection.ranges {
+            let range = Range { keys_only: true, skip_count: true, ..Range::new(keys.clone()) };
+            let mut pages = Pages::new(range, &Limits::default()).expect("it is in key order");
+            while let Some(read) = pages.next_read() {
+                let page = pages.on_page(self.client.call(Read::Range(read)).await?);
+                if page.items.iter().any(|item| selection.filter.accepts_key(&item.key)) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Shows what is left of a plan, asks, writes it, and checks the result.
     async fn finish(&self, mut plan: PlanFile) -> Result<(), CliError> {
         check_cluster(&plan.header, &self.status)?;
-        let preview = self.preview(&mut plan)?;
+        self.show_preview(&mut plan)?;
         if self.args.dry_run {
             return Ok(());
         }
-        if preview.writes() > 0 {
+        if plan.preview.writes() > 0 {
             if !self.args.yes {
                 confirm()?;
             }
             // One transaction is never half done, so it also works without a writable directory.
             let saved = plan.save();
-            if preview.transactions() > 1 {
+            if plan.preview.transactions() > 1 {
                 saved?;
                 self.output.info(&format!("If this is interrupted, {}", plan.advice()));
             }
         }
-        let mut writer = Writer::new(self.status.txn_limits, plan.finished);
-        match self.write(&mut plan, &mut writer, preview.writes()).await {
-            Err(CliError::Request(failure)) => {
-                let (done, all) =
-                    (writer.progress().keys, count_keys(preview.writes()) + &made_at(&writer));
-                let message =
-                    format!("stopped after {done} of {all} ({failure}); then {}", plan.advice());
-                return Err(CliError::reworded(&failure, message));
-            }
-            result => result?,
-        }
+        let journal = Execution::new(self, &mut plan).run().await?;
         plan.remove();
-        self.report(&preview, &writer)
+        self.report(&plan.outcome, &journal)
     }
 
-    fn preview(&self, plan: &mut PlanFile) -> Result<Preview, CliError> {
-        let (mut preview, mut warnings) =
-            (Preview::new(self.status.txn_limits), Warnings::default());
-        plan.for_each(|step| {
-            preview.add(step);
-            warnings.add(step);
-            Ok(())
-        })?;
+    fn show_preview(&self, plan: &mut PlanFile) -> Result<(), CliError> {
+        let preview = plan.preview.clone();
         let summary = format!("{}: {preview}", escape(plan.header.title.as_bytes()));
         let mut lines = Vec::new();
         for (action, count, first) in preview.groups() {
             let is_skip = matches!(action, Action::Skip(_));
             if self.args.dry_run || (self.output.json && is_skip) {
-                plan.for_each(|it| if it.action() == action { self.print(it) } else { Ok(()) })?;
+                plan.for_each(action, |step| self.print(step))?;
             }
             lines.extend(first.iter().map(line));
             if let rest @ 1.. = count - first.len() as u64 {
@@ -262,88 +307,90 @@ impl<'a> Run<'a> {
             }
         }
         if self.args.dry_run {
-            let (planned, transactions) = (preview.writes(), preview.transactions());
-            let skipped = preview.steps() - planned;
-            let all =
-                json!({ "planned": planned, "skipped": skipped, "transactions": transactions });
-            self.output.line(&all, &summary)?;
+            let totals = json!({
+                "planned": preview.writes(),
+                "skipped": preview.steps() - preview.writes(),
+                "transactions": preview.transactions(),
+            });
+            self.output.line(&totals, &summary)?;
         } else if !self.output.json || !self.args.yes {
             lines.push(summary);
             let _ = writeln!(io::stderr(), "{}", lines.join("\n"));
         }
-        warnings.texts().for_each(|warning| warn(&warning));
-        Ok(preview)
-    }
-
-    async fn write(
-        &self,
-        plan: &mut PlanFile,
-        writer: &mut Writer,
-        total: u64,
-    ) -> Result<(), CliError> {
-        let progress = Progress::new(!self.output.json);
-        plan.rewind()?;
-        loop {
-            let mut failure = None;
-            let step = |index| plan.step(index).map_err(|error| failure = Some(error)).ok()?;
-            let request = writer.next_request(step);
-            failure.map_or(Ok(()), Err)?;
-            let Some(request) = request else { return Ok(()) };
-            plan.record(writer.progress().finished)?;
-            check_cluster(&plan.header, &self.client.call(Request::Status).await?)?;
-            let response = respond(self.client, request).await?;
-            for step in writer.on_response(response).map_err(ClientError::Api)? {
-                progress.erase();
-                // A closed pipe must not stop the plan halfway.
-                let _ = self.print(&step);
-            }
-            progress.items("Writing keys", writer.progress().keys, total);
+        for warning in &plan.header.warnings {
+            warn(&raft_kv_display::escape::text(warning.as_bytes()));
         }
+        Ok(())
     }
 
     fn print(&self, step: &Step) -> io::Result<()> {
-        let (action, key): (_, Value) = (step.action().name(), key_as_json(&step.key));
-        self.output.line(&json!({ "action": action, "key": key, "reason": step.skip }), &line(step))
+        let action = step.action().name();
+        let object =
+            json!({ "action": action, "key": key_as_json(&step.key), "reason": step.skip });
+        self.output.line(&object, &line(step))
     }
 
-    /// Prints the result. It is an error if keys were left that the operator has asked for.
-    fn report(&self, preview: &Preview, writer: &Writer) -> Result<(), CliError> {
-        let (progress, count) = (writer.progress(), |it| preview.count(Action::Skip(it)));
-        let mut done = format!("put back {}{}", count_keys(progress.keys), made_at(writer));
-        let skips = [
-            (count(Skip::Conflict), "with later changes"),
-            (progress.skipped, "that changed after the preview"),
-            (count(Skip::TooLarge), "too large for a conditional write"),
-            (count(Skip::Leased), "with a lease, which --leased includes"),
-            (count(Skip::LeaseEnded), "whose lease has ended"),
-            (count(Skip::Lock), "of locks or elections"),
-        ];
-        for (count, which) in skips.iter().filter(|(count, _)| *count > 0) {
+    /// Prints the result. It is an error unless all keys that the operator has asked for are back.
+    fn report(&self, outcome: &Outcome, journal: &Journal) -> Result<(), CliError> {
+        let mut done = outcome.written(journal);
+        for (reason, count) in &outcome.skipped {
+            let which = match reason {
+                Skip::Conflict => "with later changes",
+                Skip::Changed => "that changed after the preview",
+                Skip::AddressTaken => "whose address is in use",
+                Skip::OwnerSkipped => "whose owner is skipped",
+                Skip::TooLarge => "too large for a conditional write",
+                Skip::Leased => "with a lease, which --leased includes",
+                Skip::LeaseEnded => "whose lease has ended",
+                Skip::Lock => "of locks or elections",
+            };
             done += &format!(", and skipped {} {which}", count_keys(*count));
         }
-        let TxnLimits { bytes_max: limit, .. } = self.status.txn_limits;
-        let failure = if count(Skip::TooLarge) > 0 {
-            let advice = "raise --max-request-bytes, and run the command again";
-            Some((Error::TooLarge { limit, actual: limit.saturating_add(1) }, advice))
-        } else {
-            let advice = "see their history, and use undo --overwrite or revert if they should go \
-                          back too";
-            let has_left = count(Skip::Conflict) + progress.skipped > 0;
-            has_left.then_some((Error::ConditionFailed { revision: None }, advice))
-        };
-        if self.output.json || failure.is_none() {
+        let advice = advice(outcome);
+        if self.output.json || advice.is_empty() {
             let result = json!({
-                "revisions": revisions(writer.revisions()),
-                "revision": writer.revisions().last().map(|run| run.1),
-                "reverted": progress.keys,
-                "transactions": progress.transactions,
-                "skipped": skips.iter().map(|(count, _)| count).sum::<u64>(),
+                "revisions": revisions(journal.revisions()),
+                "revision": journal.revisions().last().map(|run| run.1),
+                "reverted": outcome.put_back + outcome.deleted,
+                "put_back": outcome.put_back,
+                "deleted": outcome.deleted,
+                "transactions": journal.transactions(),
+                "skipped": outcome.skipped.values().sum::<u64>(),
+                "lost": outcome.lost,
             });
             self.output.line(&result, &format!("OK ({done})"))?;
         }
-        let Some((error, advice)) = failure else { return Ok(()) };
-        Err(CliError::reworded(&error.into(), format!("{done}; {advice}")))
+        if advice.is_empty() {
+            return Ok(());
+        }
+        let limit = self.status.txn_limits.bytes_max;
+        let error = match outcome.skipped_for(Skip::TooLarge) {
+            0 => Error::ConditionFailed { revision: None },
+            _ => Error::TooLarge { limit, actual: limit.saturating_add(1) },
+        };
+        Err(CliError::reworded(&error.into(), format!("{done}; {}", advice.join("; "))))
     }
+}
+
+/// What to do about each kind of key that is not back, although the operator has asked for it.
+fn advice(outcome: &Outcome) -> Vec<String> {
+    let has_skipped = |reason| outcome.skipped_for(reason) > 0;
+    let remedies = [
+        (has_skipped(Skip::TooLarge), "raise --max-request-bytes, and run the command again"),
+        (
+            has_skipped(Skip::Conflict) || has_skipped(Skip::Changed),
+            "see the history of the changed keys, and use undo --overwrite or revert if they \
+             should go back too",
+        ),
+        (
+            has_skipped(Skip::AddressTaken),
+            "create the skipped Services anew, or put them back as they were with \
+             --conflicting-services",
+        ),
+    ];
+    let needed = remedies.into_iter().filter(|(applies, _)| *applies);
+    let losses = outcome.losses("run the command again (an undo with --overwrite)");
+    needed.map(|(_, remedy)| remedy.to_owned()).chain(losses).collect()
 }
 
 fn check_cluster(header: &Header, status: &Status) -> Result<(), CliError> {
@@ -353,15 +400,6 @@ fn check_cluster(header: &Header, status: &Status) -> Result<(), CliError> {
         }
         error => CliError::Request(error.into()),
     })
-}
-
-/// Names exactly the revisions of `writer`, so that they can be undone in turn.
-fn made_at(writer: &Writer) -> String {
-    match writer.revisions() {
-        [] => String::new(),
-        [(first, last)] if first == last => format!(" at revision {last}"),
-        runs => format!(" at revisions {}", revisions(runs)),
-    }
 }
 
 fn line(step: &Step) -> String {

@@ -156,7 +156,7 @@ impl Plans {
             Some(Skip::Conflict) => is_conflict,
             Some(Skip::TooLarge) => bytes as u64 > limits.bytes_max,
             Some(Skip::LeaseEnded) => self.has_lost_lease(step, model),
-            Some(Skip::Changed) => false,
+            Some(Skip::Changed | Skip::AddressTaken | Skip::OwnerSkipped) => false,
         }
     }
 

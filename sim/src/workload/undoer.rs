@@ -5,7 +5,9 @@ use crate::client::{Api, Context, Requester};
 use crate::sometimes::Point;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::Call;
-use raft_kv_core::client::plan::{Filter, Goal, Planner, Selection, Step, Writer};
+use raft_kv_core::client::plan::{
+    BatchId, Checkpoint, Filter, Goal, Instruction, Journal, Planner, Selection, Step, Writer,
+};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Request, Response, TxnLimits};
@@ -32,6 +34,8 @@ struct Plan {
     steps: Vec<Step>,
     /// Set once the planner has finished.
     writer: Option<Writer>,
+    /// The writer's batch whose request is in flight.
+    batch: Option<BatchId>,
     is_interrupted: bool,
     refusals: u32,
 }
@@ -90,14 +94,29 @@ impl Plan {
         let all = vec![KeyRange::Prefix(Bytes::new())];
         let ranges = if random.chance(200_000) { split } else { all };
         let (overwrites, includes_leased) = (random.chance(300_000), random.chance(500_000));
-        let selection = Selection { goal, ranges, filter, overwrites, includes_leased };
+        let selection = Selection {
+            goal,
+            ranges,
+            filter,
+            overwrites,
+            includes_leased,
+            includes_taken_addresses: false,
+        };
         let mut limits = replica.status().txn_limits;
         limits.operations_max = limits.operations_max.min(random.pick(&[1, 2, 128]));
         // The size of a step depends on the platform, and the run must not.
         let planner = Planner::new(selection.clone(), limits, random.pick(&[0, usize::MAX]));
         cx.report(Report::Plan(PlanReport::Started));
-        let (steps, writer) = (Vec::new(), None);
-        Some(Self { selection, limits, planner, steps, writer, is_interrupted: false, refusals: 0 })
+        Some(Self {
+            selection,
+            limits,
+            planner,
+            steps: Vec::new(),
+            writer: None,
+            batch: None,
+            is_interrupted: false,
+            refusals: 0,
+        })
     }
 
     /// Returns `None` once the plan is finished.
@@ -108,9 +127,16 @@ impl Plan {
         let writer = self.writer.get_or_insert_with(|| {
             let (selection, steps) = (self.selection.clone().into(), self.steps.clone());
             cx.report(Report::Plan(PlanReport::Previewed(selection, self.limits, steps)));
-            Writer::new(self.limits, Default::default())
+            Writer::new(self.limits, Checkpoint::default(), Journal::default())
         });
-        let request = writer.next_request(|index| self.steps.get(index as usize).cloned());
+        let request = match writer.poll(|index| self.steps.get(index as usize).cloned()) {
+            Instruction::Send(batch, request) => {
+                self.batch = Some(batch);
+                Some(request)
+            }
+            Instruction::Finish => None,
+            other => unreachable!("{other:?} without a layer or a request in flight"),
+        };
         cx.report(Report::Plan(match &request {
             Some(Request::Write { write, .. }) => PlanReport::Sent(write.clone()),
             Some(_) => return request,
@@ -121,13 +147,13 @@ impl Plan {
 
     /// Returns whether the plan goes on.
     fn on_response(&mut self, response: Response, cx: &mut Context<'_>) -> bool {
-        let Some(writer) = &mut self.writer else {
+        let Some((writer, batch)) = self.writer.as_mut().zip(self.batch.take()) else {
             let Ok(part) = self.planner.on_response(response) else { return false };
             cx.sometimes.hit_if(!part.is_empty() && !self.steps.is_empty(), Point::PlanInParts);
             self.steps.extend(part);
             return true;
         };
-        match writer.on_response(response) {
+        match writer.on_response(batch, response) {
             Ok(skipped) => cx.report(Report::Plan(PlanReport::Skipped(skipped))),
             Err(error) => {
                 let is_full = matches!(error, Error::QuotaExceeded { .. });
@@ -136,7 +162,8 @@ impl Plan {
                 self.refusals += u32::from(error != Error::OutcomeUnknown);
                 // The CLI starts again from its file, and the page keeps its writer.
                 if cx.random.chance(500_000) {
-                    *writer = Writer::new(self.limits, writer.progress().finished);
+                    let journal = writer.journal().clone();
+                    *writer = Writer::new(self.limits, writer.checkpoint(), journal);
                 }
             }
         }

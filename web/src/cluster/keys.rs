@@ -19,6 +19,7 @@ mod location;
 mod locks;
 mod model;
 mod past;
+mod plan;
 mod query;
 mod recent;
 mod search;

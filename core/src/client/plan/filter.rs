@@ -5,12 +5,6 @@ use crate::id::Revision;
 use crate::store::changes::StampedChange;
 use crate::store::stamp::Author;
 
-/// Where Kubernetes keeps its objects, unless its `--etcd-prefix` says otherwise.
-const REGISTRY: &[u8] = b"/registry/";
-
-/// Where it keeps the namespaces themselves.
-pub const NAMESPACES: &[u8] = b"/registry/namespaces/";
-
 /// Conditions that must all hold. The default accepts everything.
 ///
 /// A pattern matches a whole key. In it, `*` stands for any bytes, including `/`.
@@ -20,8 +14,8 @@ pub struct Filter {
     pub patterns: Vec<Bytes>,
     /// The key matches none of these.
     pub excluded: Vec<Bytes>,
-    /// The key is this Kubernetes namespace, or an object in it.
-    pub namespace: Option<Bytes>,
+    /// The key is in this namespace.
+    pub namespace: Option<Namespace>,
     /// This user has made the change.
     pub user: Option<String>,
     /// The change is a delete.
@@ -30,13 +24,39 @@ pub struct Filter {
     pub revisions: Vec<(Revision, Revision)>,
 }
 
+/// A group of an application's keys that no pattern describes.
+#[derive(Clone, Debug)]
+pub struct Namespace {
+    /// Its name.
+    pub name: Bytes,
+    /// A prefix of all the application's keys.
+    pub prefix: &'static [u8],
+    /// Returns the name of the namespace that a key is in.
+    pub of_key: fn(&[u8]) -> Option<&[u8]>,
+}
+
+impl Namespace {
+    fn contains(&self, key: &[u8]) -> bool {
+        (self.of_key)(key) == Some(&self.name[..])
+    }
+}
+
+/// The prefix identifies the application, and so its function.
+impl PartialEq for Namespace {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name && self.prefix == other.prefix
+    }
+}
+
+impl Eq for Namespace {}
+
 impl Filter {
     /// Whether the conditions on the key hold.
     pub fn accepts_key(&self, key: &[u8]) -> bool {
         let is_in = |patterns: &[Bytes]| patterns.iter().any(|pattern| matches(pattern, key));
         (self.patterns.is_empty() || is_in(&self.patterns))
             && !is_in(&self.excluded)
-            && self.namespace.as_deref().is_none_or(|name| namespace_of(key) == Some(name))
+            && self.namespace.as_ref().is_none_or(|namespace| namespace.contains(key))
     }
 
     /// Whether all conditions hold.
@@ -54,22 +74,14 @@ impl Filter {
     /// A prefix of all accepted keys. Reading only that needs less time and fewer permissions.
     pub fn prefix(&self) -> Bytes {
         let Some(first) = self.patterns.first() else {
-            return Bytes::copy_from_slice(if self.namespace.is_some() { REGISTRY } else { b"" });
+            let prefix = self.namespace.as_ref().map(|namespace| namespace.prefix);
+            return Bytes::copy_from_slice(prefix.unwrap_or_default());
         };
         let shared = |other: &Bytes| {
             first.iter().zip(other.iter()).take_while(|(a, b)| a == b && **a != b'*').count()
         };
         first.slice(0..self.patterns.iter().map(shared).min().unwrap_or(0))
     }
-}
-
-/// The Kubernetes namespace that `key` is, or is in.
-pub fn namespace_of(key: &[u8]) -> Option<&[u8]> {
-    let mut names = key.strip_prefix(REGISTRY)?.split(|byte| *byte == b'/');
-    let kind = names.next()?;
-    // The kind of a custom resource follows its group, and services have `specs` and `endpoints`.
-    let namespace = names.nth(usize::from(kind.contains(&b'.') || kind == b"services"))?;
-    (kind == b"namespaces" || names.next().is_some()).then_some(namespace)
 }
 
 /// The first occurrence of each literal leaves the most for the others, so nothing backtracks.

@@ -16,9 +16,6 @@ use crate::store::range::{Item, KeyRange, Range, RangeResult};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Where Kubernetes keeps its elections and heartbeats. They have no lease of the store.
-const KUBERNETES_LEASES: &[u8] = b"/registry/leases/";
-
 /// What a plan takes back. It is displayed as a title.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
@@ -51,6 +48,8 @@ pub struct Selection {
     pub overwrites: bool,
     /// Whether to write keys that have or had a lease.
     pub includes_leased: bool,
+    /// Whether to write keys in spite of [`Skip::AddressTaken`], which only the driver can detect.
+    pub includes_taken_addresses: bool,
 }
 
 /// Makes a plan. The driver sends each [`Planner::next_read`], and passes the response to
@@ -69,6 +68,7 @@ pub struct Planner {
     bytes_max: usize,
     /// The first key that is left to the next part.
     cut: Option<Bytes>,
+    has_matched: bool,
 }
 
 /// What is read next, and from where on.
@@ -83,15 +83,20 @@ enum Phase {
 impl Selection {
     /// Selects all of `keys`, except for conflicts and leased keys.
     pub fn new(goal: Goal, keys: KeyRange) -> Self {
-        let (ranges, filter) = (vec![keys], Filter::default());
-        Self { goal, ranges, filter, overwrites: false, includes_leased: false }
+        Self {
+            goal,
+            ranges: vec![keys],
+            filter: Filter::default(),
+            overwrites: false,
+            includes_leased: false,
+            includes_taken_addresses: false,
+        }
     }
 
     fn skip(&self, step: &Step, limits: TxnLimits) -> Option<Skip> {
         let items = || step.old.iter().chain(&step.new);
         let reasons = [
             (Skip::Lock, items().any(is_contender)),
-            (Skip::Lock, step.new.is_some() && step.key.starts_with(KUBERNETES_LEASES)),
             (Skip::Leased, !self.includes_leased && items().any(|item| item.lease.is_some())),
             (Skip::Conflict, !self.overwrites && step.is_conflict),
             (Skip::TooLarge, step.txn_bytes() > limits.bytes_max),
@@ -104,8 +109,23 @@ impl Planner {
     /// Plans for a node with these `limits`, in parts whose steps take up to `bytes_max`.
     pub fn new(selection: Selection, limits: TxnLimits, bytes_max: usize) -> Self {
         let until = if let Goal::Undo { last, .. } = selection.goal { last } else { None };
-        let (phase, steps) = (selection.goal.first_phase(), BTreeMap::new());
-        Self { selection, limits, until, phase, steps, bytes: 0, bytes_max, cut: None }
+        Self {
+            phase: selection.goal.first_phase(),
+            selection,
+            limits,
+            until,
+            steps: BTreeMap::new(),
+            bytes: 0,
+            bytes_max,
+            cut: None,
+            has_matched: false,
+        }
+    }
+
+    /// Whether the selection has matched a change or, for [`Goal::RevertToState`], a key. The plan
+    /// may be empty all the same, if those changes were taken back already.
+    pub fn has_matched(&self) -> bool {
+        self.has_matched
     }
 
     /// The read to send, or `None` if the plan is complete. A failed read may be repeated.
@@ -240,7 +260,7 @@ impl Planner {
             }
         }
         // Deletes come first, because they make room. The other keys return in the order of their
-        // creation, because Kubernetes deletes an object whose owner or namespace is not back.
+        // creation, so that a watcher sees a key after those that it may refer to.
         steps.sort_by_key(|step| step.old.as_ref().map(|item| item.create_revision));
         let ranges = &mut self.selection.ranges;
         let end = ranges.first()?.end();
@@ -262,14 +282,17 @@ impl Planner {
             last_change: None,
             is_conflict: false,
             skip: None,
+            pause_ms: None,
         })
     }
 
     /// Keeps `step` if it belongs to this part, unless its changes have cancelled out.
     fn keep(&mut self, step: Step) {
-        if (step.is_conflict || !is_same(&step.old, &step.new))
+        let is_selected = self.selection.filter.accepts_key(&step.key);
+        self.has_matched |= is_selected;
+        if is_selected
+            && (step.is_conflict || !is_same(&step.old, &step.new))
             && self.is_in_part(&step.key)
-            && self.selection.filter.accepts_key(&step.key)
         {
             self.bytes += step.size();
             self.steps.insert(step.key.clone(), step);

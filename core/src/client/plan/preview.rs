@@ -18,6 +18,8 @@ pub struct Preview {
     /// The keys that get a lease which they do not have now.
     leased: u64,
     transactions: u64,
+    /// The sum of the pauses between layers.
+    pauses_ms: u64,
     load: Load,
 }
 
@@ -34,12 +36,17 @@ impl Preview {
         *count += 1;
         // The newest writes are the likeliest to be good ones.
         let written = |step: &Step| step.new.as_ref().map(|item| item.mod_revision);
-        rows.insert(rows.partition_point(|row| written(row) >= written(step)), step.clone());
-        rows.truncate(if is_destructive { DESTRUCTIVE_ROWS_MAX } else { OTHER_ROWS_MAX });
+        let position = rows.partition_point(|row| written(row) >= written(step));
+        let rows_max = if is_destructive { DESTRUCTIVE_ROWS_MAX } else { OTHER_ROWS_MAX };
+        if position < rows_max {
+            rows.insert(position, step.clone());
+            rows.truncate(rows_max);
+        }
         if step.skip.is_none() {
             let fits = self.load.add(step, self.limits);
             self.transactions = self.transactions.max(1) + u64::from(!fits);
         }
+        self.pauses_ms += u64::from(step.pause_ms.unwrap_or(0));
         let lease = step.new.as_ref().and_then(|item| item.lease);
         self.leased += u64::from(step.needed_lease().is_some_and(|id| Some(id) != lease));
     }
@@ -95,6 +102,10 @@ impl fmt::Display for Preview {
             0 => f.write_str(". There is nothing to write."),
             1 => f.write_str(". This is one transaction."),
             count => write!(f, ". This takes {count} transactions, and clients can see each."),
+        }?;
+        match self.pauses_ms / 1_000 {
+            0 => Ok(()),
+            seconds => write!(f, " Pauses of {seconds} s in all let them keep up."),
         }
     }
 }

@@ -2,15 +2,15 @@ use super::*;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::Index;
-use crate::request::{Request, Response};
+use crate::request::Response;
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Condition, Outcome, Read, Write};
-use crate::store::range::KeyRange;
-use crate::store::txn::{Delete, Op, Put};
+use crate::store::txn::{Delete, Put};
 use crate::store::{Budget, Store};
 use crate::time::ClusterTime;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
+use std::time::Duration;
 
 const LIMITS: TxnLimits = TxnLimits { operations_max: 4, bytes_max: 40 };
 
@@ -88,11 +88,43 @@ fn plan(store: &mut Store, selection: Selection) -> Vec<Step> {
     plan_within(store, selection, usize::MAX)
 }
 
+fn new_writer() -> Writer {
+    Writer::new(LIMITS, Checkpoint::default(), Journal::default())
+}
+
+fn poll(writer: &mut Writer, steps: &[Step]) -> Instruction {
+    writer.poll(|index| steps.get(index as usize).cloned())
+}
+
+/// The requests that `writer` wants in flight at once.
+fn poll_all(writer: &mut Writer, steps: &[Step]) -> Vec<(BatchId, Request)> {
+    let mut requests = Vec::new();
+    while let Instruction::Send(id, request) = poll(writer, steps) {
+        requests.push((id, request));
+    }
+    requests
+}
+
+/// Names the keys that are not as the writer with this `journal` has left them, and counts the
+/// requests that it takes to find them.
+fn reread(store: &mut Store, steps: &[Step], journal: &Journal) -> (String, u32) {
+    let mut rereader = Rereader::new(LIMITS, journal.clone());
+    let mut keys = Vec::new();
+    let mut requests = 0;
+    while let Some(request) = rereader.next_request(|index| steps.get(index as usize).cloned()) {
+        let difference = rereader.on_response(serve(store, request)).unwrap();
+        keys.extend(difference.map(|difference| crate::text::display(&difference.step.key)));
+        requests += 1;
+    }
+    (keys.join(" "), requests)
+}
+
 /// Writes `steps`, and names all keys that were skipped.
 fn write(store: &mut Store, steps: &[Step]) -> String {
-    let (mut writer, mut all) = (Writer::new(LIMITS, Checkpoint::default()), steps.to_vec());
-    while let Some(request) = writer.next_request(|index| steps.get(index as usize).cloned()) {
-        all.extend(writer.on_response(serve(store, request)).unwrap());
+    let mut writer = new_writer();
+    let mut all = steps.to_vec();
+    while let Instruction::Send(id, request) = poll(&mut writer, steps) {
+        all.extend(writer.on_response(id, serve(store, request)).unwrap());
     }
     all.sort_by_key(|step| step.key.clone());
     let name = |it: &Step| Some(format!("{}:{:?}", crate::text::display(&it.key), it.skip?));
@@ -162,7 +194,7 @@ fn busy_and_large_keys_keep_no_other_from_being_written() {
 }
 
 #[test]
-fn every_goal_leads_back_in_any_memory_although_responses_and_the_history_are_lost() {
+fn every_goal_leads_back_and_names_its_revisions_although_responses_and_the_history_are_lost() {
     for seed in 0..300 {
         let (rng, store) = (&mut Pcg32::seed_from_u64(seed), &mut Store::default());
         write_randomly(store, rng, 20);
@@ -172,16 +204,27 @@ fn every_goal_leads_back_in_any_memory_although_responses_and_the_history_are_lo
         let goal = [undo, Goal::Revert(at), Goal::RevertToState(at)][seed as usize % 3];
         let steps = plan_within(store, all(goal), rng.next_u32() as usize % 8_000);
         apply(store, "ann", Write::Compact { revision: store.revision() }).unwrap();
-        let mut writer = Writer::new(LIMITS, Checkpoint::default());
-        while let Some(request) = writer.next_request(|index| steps.get(index as usize).cloned()) {
+        let before = store.revision();
+        let mut writer = new_writer();
+        let mut stored = Journal::default();
+        let mut in_flight = poll_all(&mut writer, &steps);
+        while !in_flight.is_empty() {
+            let (id, request) = in_flight.swap_remove(rng.next_u32() as usize % in_flight.len());
             let response = serve(store, request);
             match rng.next_u32() % 5 {
-                0 => writer = Writer::new(LIMITS, writer.progress().finished),
-                1 => drop(writer.on_response(Err(Error::OutcomeUnknown)).unwrap_err()),
-                _ => assert_eq!(writer.on_response(response), Ok(Vec::new()), "seed {seed}"),
+                0 => {
+                    writer = Writer::new(LIMITS, writer.checkpoint(), stored.clone());
+                    in_flight.clear();
+                }
+                1 => drop(writer.on_response(id, Err(Error::OutcomeUnknown)).unwrap_err()),
+                _ => assert_eq!(writer.on_response(id, response), Ok(Vec::new()), "seed {seed}"),
             }
+            stored.merge(&writer.take_new_entries().unwrap_or_default());
+            in_flight.extend(poll_all(&mut writer, &steps));
         }
         assert_eq!(contents(store), expected, "seed {seed}");
+        let made = (!steps.is_empty()).then(|| (before.next(), store.revision()));
+        assert_eq!(stored.revisions(), made.as_slice(), "seed {seed}");
     }
 }
 
@@ -208,30 +251,81 @@ fn patterns_match_whole_keys() {
 }
 
 #[test]
-fn a_namespace_spans_all_kinds_but_no_object_of_the_same_name() {
-    let is_in = |key| namespace_of(format!("/registry/{key}").as_bytes()) == Some(b"shop");
-    let inside = ["namespaces/shop", "pods/shop/a", "services/specs/shop/a", "a.io/things/shop/a"];
-    let outside = ["pods/other/shop", "minions/shop", "a.io/shop/a", "a.io/things/shop"];
-    assert_eq!((inside.map(is_in), outside.map(is_in)), ([true; 4], [false; 4]));
-}
-
-#[test]
 fn an_undo_beside_a_writer_is_undone_by_its_own_revisions_and_remembers_its_skips() {
     let store = &mut store_of("k1=a k2=a k3=a k4=a k5=a k");
-    let (steps, mut writer) = (plan(store, undo(7, 7)), Writer::new(LIMITS, Checkpoint::default()));
-    run(store, "bob", "k1=b");
-    while let Some(request) = writer.next_request(|index| steps.get(index as usize).cloned()) {
-        run(store, "bob", &format!("good{}=b", writer.progress().transactions));
-        writer.on_response(serve(store, request)).unwrap();
+    let steps = plan(store, undo(7, 7));
+    let mut writer = new_writer();
+    // Bob's write of the old value is his own, although the plan would have made the same.
+    run(store, "bob", "k1=b k2=a");
+    while let Instruction::Send(id, request) = poll(&mut writer, &steps) {
+        run(store, "bob", &format!("good{}=b", writer.journal().transactions()));
+        writer.on_response(id, serve(store, request)).unwrap();
     }
-    assert_eq!(Writer::new(LIMITS, writer.progress().finished).progress().skipped, 1);
-    let filter = Filter { revisions: writer.revisions().to_vec(), ..Filter::default() };
+    assert_eq!(writer.journal().mark(0, steps[0].clone()).skip, Some(Skip::Changed));
+    let filter = Filter { revisions: writer.journal().revisions().to_vec(), ..Filter::default() };
     let selection = Selection { filter, ..undo(8, store.revision().0) };
-    assert_eq!(execute(store, selection), ["", "good0=b good1=b k1=b"]);
+    assert_eq!(execute(store, selection), ["", "good0=b good1=b k1=b k2=a"]);
 }
 
 #[test]
-fn an_election_of_kubernetes_keeps_its_holder() {
-    let store = &mut store_of("/registry/leases/a=A /registry/leases/a=B");
-    assert_eq!(execute(store, all(Goal::Revert(Revision(2))))[0], "/registry/leases/a:Lock");
+fn a_layer_waits_for_the_earlier_steps_and_pauses_again_after_an_interruption() {
+    let store = &mut store_of("k1= k2= k3= k4= k5= k6= k7= k");
+    let mut steps = plan(store, undo(9, 9));
+    // The layer begins even if its first step is skipped.
+    steps[5].pause_ms = Some(7);
+    steps[5].skip = Some(Skip::Changed);
+    let mut writer = new_writer();
+    let first_layer = poll_all(&mut writer, &steps);
+    assert_eq!(first_layer.len(), 2);
+    for (id, request) in first_layer {
+        assert!(matches!(poll(&mut writer, &steps), Instruction::Receive));
+        writer.on_response(id, serve(store, request)).unwrap();
+    }
+    assert_eq!(contents(store), "k1= k2= k3= k4= k5=");
+    for _ in 0..2 {
+        writer = Writer::new(LIMITS, writer.checkpoint(), Journal::default());
+        let Instruction::Pause(pause) = poll(&mut writer, &steps) else { panic!("no pause") };
+        assert_eq!(pause, Duration::from_millis(7));
+    }
+    assert_eq!(poll_all(&mut writer, &steps).len(), 1);
+}
+
+#[test]
+fn puts_wait_for_the_deletes_that_make_room() {
+    let store = &mut store_of("k1= k n1= n2= n3= n4=");
+    let steps = plan(store, undo(3, 7));
+    assert_eq!(poll_all(&mut new_writer(), &steps).len(), 1);
+}
+
+#[test]
+fn rereading_finds_the_written_keys_that_differ_and_takes_one_request_in_an_idle_store() {
+    let store = &mut store_of("k1=a k2=a k3=a k4=a k5=a k6=a k new=a");
+    let steps = plan(store, undo(8, 9));
+    run(store, "bob", "k1=skipped");
+    let mut writer = new_writer();
+    while let Instruction::Send(id, request) = poll(&mut writer, &steps) {
+        writer.on_response(id, serve(store, request)).unwrap();
+    }
+    assert_eq!(reread(store, &steps, writer.journal()), (String::new(), 1));
+    run(store, "bob", "k2=a k3=b k6 new=a");
+    assert_eq!(reread(store, &steps, writer.journal()).0, "new k3 k6");
+}
+
+#[test]
+fn a_selection_has_matched_even_if_its_changes_were_taken_back() {
+    let store = &mut store_of("k=a k k=a");
+    let has_matched = |store: &mut Store, selection| {
+        let mut planner = Planner::new(selection, LIMITS, usize::MAX);
+        while let Some(read) = planner.next_read() {
+            assert_eq!(planner.on_response(serve(store, read.into())), Ok(Vec::new()));
+        }
+        planner.has_matched()
+    };
+    let other_keys = Filter { patterns: vec!["other".into()], ..Filter::default() };
+    for selection in
+        [undo(3, 3), all(Goal::Revert(Revision(2))), all(Goal::RevertToState(Revision(2)))]
+    {
+        assert!(has_matched(store, selection.clone()));
+        assert!(!has_matched(store, Selection { filter: other_keys.clone(), ..selection }));
+    }
 }

@@ -3,33 +3,74 @@
 //! A transaction fails as a whole if one of its keys has changed. The writer then finds those keys,
 //! and repeats the transaction without them. A key that already has its old value counts as
 //! written, because an interrupted attempt may have written it.
+//!
+//! Several transactions can be in flight, and they may take effect in any order. Only the start of
+//! a [layer](Step::pause_ms) waits for all earlier ones.
 
-use super::{Load, Skip, Step, is_same};
+use super::{Checkpoint, Journal, Load, Skip, Step, is_same, read_revisions};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{LeaseId, Revision};
 use crate::request::{Request, Response, TxnLimits};
-use crate::store::command::Read;
-use crate::store::range::{Item, KeyRange, Range, RangeResult};
+use crate::store::command::{History, Read};
+use crate::store::range::{Item, KeyRange, RangeResult};
 use crate::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
-use serde::Deserialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-/// The driver sends each [`Writer::next_request`], and passes the response to
+/// How many transactions may be unfinished. Together they are no larger than one may be, so that
+/// they meet their timeouts on a slow link.
+const BATCHES_MAX: usize = 8;
+
+/// The driver does what [`Writer::poll`] returns, and passes each response to
 /// [`Writer::on_response`].
 #[derive(Clone, Debug, Default)]
 pub struct Writer {
     limits: TxnLimits,
-    /// The steps of the current transaction, and the first of the next.
-    batch: Vec<Step>,
+    /// The batches that were started and are not finished.
+    batches: BTreeMap<BatchId, Batch>,
+    /// The batch that waits for its turn.
+    upcoming: Option<(BatchId, Batch)>,
+    /// The index of the first step that is in no batch, and that step if it was supplied already.
+    next_index: u64,
     held: Option<Step>,
+    /// See [`Checkpoint::sent`].
+    sent: u64,
+    keys: u64,
+    journal: Journal,
+    /// The part of the journal that the driver has not taken.
+    new_entries: Journal,
+}
+
+/// What the driver of a [`Writer`] does next.
+#[derive(Clone, Debug)]
+pub enum Instruction {
+    /// Send this request. The driver may poll again before the response has arrived.
+    Send(BatchId, Request),
+    /// Wait for a response.
+    Receive,
+    /// Let this much time pass. No request is in flight.
+    Pause(Duration),
+    /// All steps are written or skipped.
+    Finish,
+}
+
+/// Connects a response with its request. It is the index of the batch's first step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BatchId(u64);
+
+/// The steps of one transaction.
+#[derive(Clone, Debug, Default)]
+struct Batch {
+    /// Each with its index in the plan.
+    steps: Vec<(u64, Step)>,
     load: Load,
-    /// The number of steps that the driver has supplied.
-    taken: u64,
+    pause_ms: Option<u32>,
     /// What is read before the transaction is repeated, the last first.
     checks: Vec<Check>,
-    progress: Progress,
-    revisions: Vec<(Revision, Revision)>,
+    is_in_flight: bool,
+    /// Whether an attempt has an unknown outcome.
+    may_be_executed: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -37,158 +78,243 @@ enum Check {
     /// The revisions of all keys. With the values, the reply could be too large.
     Revisions,
     Value(Bytes),
+    /// The revision that has deleted this key.
+    Deletion(Bytes),
     Lease(LeaseId),
 }
 
-/// What a [`Writer`] has done.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
-    /// What precedes the current transaction. Another writer can start there.
-    pub finished: Checkpoint,
-    /// The number of keys that are back.
-    pub keys: u64,
-    /// The number of keys that the preview meant to write, and that were skipped.
-    pub skipped: u64,
-    /// The number of transactions.
-    pub transactions: u64,
-}
-
-/// A position in a plan.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-pub struct Checkpoint {
-    /// The number of steps before it.
-    pub steps: u64,
-    /// How many of them a writer has skipped.
-    pub skipped: u64,
-}
-
-impl Checkpoint {
-    /// The first line of a saved plan. It has a fixed length, so that it can be overwritten.
-    pub fn line(self) -> String {
-        format!("[{:20},{:20}]\n", self.steps, self.skipped)
-    }
+/// What a response has settled.
+#[derive(Default)]
+struct Settled {
+    keys: u64,
+    revision: Option<Revision>,
+    skipped: Vec<(u64, Step, Skip)>,
 }
 
 impl Writer {
-    /// A writer for a node with these `limits`, which starts at `finished`.
-    pub fn new(limits: TxnLimits, finished: Checkpoint) -> Self {
-        let progress = Progress { finished, skipped: finished.skipped, ..Progress::default() };
-        Self { limits, taken: finished.steps, progress, ..Self::default() }
+    /// A writer for a node with these `limits`. It continues from the `checkpoint` and the
+    /// `journal` of an earlier writer, which are the defaults for a new plan.
+    pub fn new(limits: TxnLimits, checkpoint: Checkpoint, journal: Journal) -> Self {
+        let Checkpoint { finished, sent } = checkpoint;
+        Self { limits, next_index: finished, sent, journal, ..Self::default() }
     }
 
-    /// The revisions that it is known to have made, as runs from a first to a last one. Those
-    /// between the runs are other clients'.
-    pub fn revisions(&self) -> &[(Revision, Revision)] {
-        &self.revisions
+    /// What this writer and the earlier ones have done.
+    pub fn journal(&self) -> &Journal {
+        &self.journal
     }
 
-    /// What is done.
-    pub fn progress(&self) -> Progress {
-        self.progress
+    /// What the journal has gained since the last call, if anything. A driver that keeps the plan
+    /// in a file stores this, and then the checkpoint, before it sends a request.
+    pub fn take_new_entries(&mut self) -> Option<Journal> {
+        Some(std::mem::take(&mut self.new_entries)).filter(|new| *new != Journal::default())
     }
 
-    /// The request to send, or `None` if the plan is finished. `step` returns the step with a given
-    /// index, if there is one. It is asked for each once, in order.
-    pub fn next_request(&mut self, mut step: impl FnMut(u64) -> Option<Step>) -> Option<Request> {
-        if self.batch.is_empty() {
-            let steps = self.taken - u64::from(self.held.is_some());
-            self.progress.finished = Checkpoint { steps, skipped: self.progress.skipped };
-            self.batch.extend(self.held.take());
-            while self.held.is_none()
-                && let Some(step) = step(self.taken)
-            {
-                self.taken += 1;
-                match step.skip {
-                    Some(_) => {}
-                    None if self.load.add(&step, self.limits) => self.batch.push(step),
-                    None => self.held = Some(step),
-                }
-            }
+    /// Where another writer can start.
+    pub fn checkpoint(&self) -> Checkpoint {
+        let first = self.batches.keys().next().or(self.upcoming.as_ref().map(|(id, _)| id));
+        Checkpoint { finished: first.map_or(self.next_index, |id| id.0), sent: self.sent }
+    }
+
+    /// The number of keys that this writer has written, or has found written.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Says what to do next. `step_at` returns the step with a given index, if there is one. It is
+    /// asked for each step once, in order.
+    pub fn poll(&mut self, step_at: impl FnMut(u64) -> Option<Step>) -> Instruction {
+        if let Some((id, batch)) = self.batches.iter_mut().find(|(_, batch)| !batch.is_in_flight) {
+            return Instruction::Send(*id, batch.start_request());
         }
-        let steps = self.batch.first().map(|_| self.batch.iter())?;
-        Some(match self.checks.last() {
-            None => {
-                let (compare, success) = steps.map(|step| (condition(step), write(step))).unzip();
-                Txn { compare, success, failure: Vec::new() }.into()
-            }
-            Some(Check::Revisions) => {
-                let read = |step| Op::Range(Range { keys_only: true, ..Range::new(key_of(step)) });
-                Txn { success: steps.map(read).collect(), ..Txn::default() }.into()
-            }
-            Some(Check::Value(key)) => Read::get(key.clone()).into(),
-            Some(&Check::Lease(id)) => Read::Lease { id, keys: false }.into(),
-        })
+        let Some((id, mut batch)) = self.upcoming.take().or_else(|| self.fill_batch(step_at))
+        else {
+            let is_finished = self.batches.is_empty();
+            return if is_finished { Instruction::Finish } else { Instruction::Receive };
+        };
+        let instruction = if self.must_wait(&batch) {
+            Instruction::Receive
+        } else if let Some(pause_ms @ 1..) = batch.pause_ms.take() {
+            Instruction::Pause(Duration::from_millis(pause_ms.into()))
+        } else {
+            let request = batch.start_request();
+            self.batches.insert(id, batch);
+            self.sent = self.sent.max(self.next_index);
+            return Instruction::Send(id, request);
+        };
+        self.upcoming = Some((id, batch));
+        instruction
     }
 
-    /// Handles the response to that request. Returns the steps that are skipped because of it.
+    /// Handles the response to the request of a batch. Returns the steps that are skipped because
+    /// of it. A driver that abandons a request passes [`Error::OutcomeUnknown`].
     ///
     /// # Errors
     ///
     /// The request has failed, for example at the quota. The writer can go on later, even if the
     /// outcome is unknown.
-    pub fn on_response(&mut self, response: Response) -> Result<Vec<Step>, Error> {
-        let (mut skipped, mut reason) = (Vec::new(), Skip::Changed);
+    pub fn on_response(&mut self, id: BatchId, response: Response) -> Result<Vec<Step>, Error> {
+        let Some(batch) = self.batches.get_mut(&id) else { return Ok(Vec::new()) };
+        let settled = batch.on_response(response)?;
+        if batch.steps.is_empty() {
+            self.batches.remove(&id);
+        }
+        self.keys += settled.keys;
+        for journal in [&mut self.journal, &mut self.new_entries] {
+            if let Some(revision) = settled.revision {
+                journal.add_revision(revision);
+            }
+            for (index, _, reason) in &settled.skipped {
+                journal.add_skip(*index, *reason);
+            }
+        }
+        let skipped = settled.skipped.into_iter();
+        Ok(skipped.map(|(_, step, reason)| Step { skip: Some(reason), ..step }).collect())
+    }
+
+    /// Takes the steps of the next transaction, if there are any.
+    fn fill_batch(
+        &mut self,
+        mut step_at: impl FnMut(u64) -> Option<Step>,
+    ) -> Option<(BatchId, Batch)> {
+        let id = BatchId(self.next_index);
+        let mut batch = Batch { may_be_executed: id.0 < self.sent, ..Batch::default() };
+        while let Some(step) = self.held.take().or_else(|| step_at(self.next_index)) {
+            let step = self.journal.mark(self.next_index, step);
+            let mut load = batch.load;
+            let fits = match step.skip {
+                Some(_) => step.pause_ms.is_none() || batch.steps.is_empty(),
+                None => load.add(&step, self.limits),
+            };
+            if !fits {
+                self.held = Some(step);
+                break;
+            }
+            batch.load = load;
+            batch.pause_ms = batch.pause_ms.max(step.pause_ms);
+            if step.skip.is_none() {
+                batch.steps.push((self.next_index, step));
+            }
+            self.next_index += 1;
+        }
+        (!batch.steps.is_empty()).then_some((id, batch))
+    }
+
+    /// Whether `next` must wait for a started batch.
+    fn must_wait(&self, next: &Batch) -> bool {
+        let Some(last) = self.batches.values().next_back() else { return false };
+        let bytes: u64 = self.batches.values().map(|batch| batch.load.bytes).sum();
+        // Deletes make room for puts in a full store.
+        let needs_room = last.steps.iter().any(|(_, step)| step.old.is_none())
+            && next.steps.iter().any(|(_, step)| step.old.is_some());
+        next.pause_ms.is_some()
+            || needs_room
+            || self.batches.len() >= BATCHES_MAX
+            || bytes + next.load.bytes > self.limits.bytes_max
+    }
+}
+
+impl Batch {
+    fn start_request(&mut self) -> Request {
+        self.is_in_flight = true;
+        let steps = self.steps.iter().map(|(_, step)| step);
+        match self.checks.last() {
+            None => {
+                let (compare, success) = steps.map(|step| (condition(step), write(step))).unzip();
+                Txn { compare, success, failure: Vec::new() }.into()
+            }
+            Some(Check::Revisions) => read_revisions(steps),
+            Some(Check::Value(key)) => Read::get(key.clone()).into(),
+            Some(Check::Deletion(key)) => Read::History { key: key.clone(), before: None }.into(),
+            Some(&Check::Lease(id)) => Read::Lease { id, keys: false }.into(),
+        }
+    }
+
+    fn on_response(&mut self, response: Response) -> Result<Settled, Error> {
+        self.is_in_flight = false;
         match (self.checks.pop(), response) {
             (None, Err(Error::LeaseNotFound)) => {
-                let leases = BTreeSet::from_iter(self.batch.iter().filter_map(Step::needed_lease));
+                let leases = self.steps.iter().filter_map(|(_, step)| step.needed_lease());
+                let leases = BTreeSet::from_iter(leases);
                 leases.first().ok_or(Error::LeaseNotFound)?;
                 self.checks.extend(leases.into_iter().map(Check::Lease));
             }
             (None, Err(Error::ResultOmitted { revision, succeeded })) => {
-                self.on_outcome(revision, succeeded);
+                return Ok(self.on_outcome(revision, succeeded));
             }
-            (None, response) => {
-                let TxnResult { revision, succeeded, .. } = response?.try_into()?;
-                self.on_outcome(revision, succeeded);
+            (None, Err(error)) => {
+                self.may_be_executed = true;
+                return Err(error);
+            }
+            (None, Ok(reply)) => {
+                let TxnResult { revision, succeeded, .. } = reply.try_into()?;
+                return Ok(self.on_outcome(revision, succeeded));
             }
             (Some(Check::Revisions), response) => {
-                for (step, result) in self.batch.iter().zip(TxnResult::try_from(response?)?.results)
-                {
-                    if !matches!(result, OpResult::Range(it) if is_seen(step, it.items.first())) {
+                let results = TxnResult::try_from(response?)?.results;
+                for ((_, step), result) in self.steps.iter().zip(results) {
+                    let is_seen = |found: &RangeResult| {
+                        revision_of(found.items.first()) == revision_of(step.new.as_ref())
+                    };
+                    if !matches!(&result, OpResult::Range(found) if is_seen(found)) {
                         self.checks.push(Check::Value(step.key.clone()));
                     }
                 }
             }
             (Some(Check::Value(key)), response) => {
-                let item = RangeResult::try_from(response?)?.items.pop();
-                for step in self.batch.extract_if(.., |step| step.key == key) {
-                    match is_same(&step.old, &item) {
-                        true => self.progress.keys += 1,
-                        false => skipped.push(step),
-                    }
-                }
+                return Ok(self.on_value(key, RangeResult::try_from(response?)?.items.pop()));
+            }
+            (Some(Check::Deletion(key)), Err(Error::NotFound | Error::Compacted { .. })) => {
+                return Ok(self.found_written(&key, None));
+            }
+            (Some(Check::Deletion(key)), response) => {
+                let versions = History::try_from(response?)?.items;
+                let deletion = versions.iter().find(|version| version.value.is_none());
+                return Ok(self.found_written(&key, deletion.map(|version| version.mod_revision)));
             }
             (Some(Check::Lease(id)), Err(Error::LeaseNotFound)) => {
-                reason = Skip::LeaseEnded;
-                skipped.extend(self.batch.extract_if(.., |step| step.needed_lease() == Some(id)));
+                return Ok(self.skip(Skip::LeaseEnded, |step| step.needed_lease() == Some(id)));
             }
             (Some(Check::Lease(_)), response) => drop(response?),
         }
-        self.progress.skipped += skipped.len() as u64;
-        Ok(skipped.into_iter().map(|step| Step { skip: Some(reason), ..step }).collect())
+        Ok(Settled::default())
     }
 
-    fn on_outcome(&mut self, revision: Revision, succeeded: bool) {
+    fn on_outcome(&mut self, revision: Revision, succeeded: bool) -> Settled {
         if !succeeded {
-            return self.checks.push(Check::Revisions);
+            self.checks.push(Check::Revisions);
+            return Settled::default();
         }
-        let Progress { keys, transactions, .. } = &mut self.progress;
-        *keys += std::mem::take(&mut self.batch).len() as u64;
-        *transactions += 1;
-        match self.revisions.last_mut() {
-            Some((_, last)) if last.next() == revision => *last = revision,
-            _ => self.revisions.push((revision, revision)),
+        let keys = std::mem::take(&mut self.steps).len() as u64;
+        Settled { keys, revision: Some(revision), skipped: Vec::new() }
+    }
+
+    /// Handles the `current` item of a key that has changed since the preview. If the change is the
+    /// planned one, and an attempt may have been executed, its revision counts as the writer's.
+    fn on_value(&mut self, key: Bytes, current: Option<Item>) -> Settled {
+        let is_written =
+            self.steps.iter().any(|(_, step)| step.key == key && is_same(&step.old, &current));
+        match current {
+            _ if !is_written => self.skip(Skip::Changed, |step| step.key == key),
+            _ if !self.may_be_executed => self.found_written(&key, None),
+            Some(item) => self.found_written(&key, Some(item.mod_revision)),
+            None => {
+                self.checks.push(Check::Deletion(key));
+                Settled::default()
+            }
         }
     }
-}
 
-fn key_of(step: &Step) -> KeyRange {
-    KeyRange::Key(step.key.clone())
-}
+    fn found_written(&mut self, key: &Bytes, revision: Option<Revision>) -> Settled {
+        self.steps.retain(|(_, step)| step.key != *key);
+        Settled { keys: 1, revision, skipped: Vec::new() }
+    }
 
-/// Whether `item` is the version that the planner saw.
-fn is_seen(step: &Step, item: Option<&Item>) -> bool {
-    revision_of(item) == revision_of(step.new.as_ref())
+    fn skip(&mut self, reason: Skip, applies: impl Fn(&Step) -> bool) -> Settled {
+        let steps = self.steps.extract_if(.., |(_, step)| applies(step));
+        let skipped = steps.map(|(index, step)| (index, step, reason)).collect();
+        Settled { skipped, ..Settled::default() }
+    }
 }
 
 fn revision_of(item: Option<&Item>) -> i64 {
@@ -197,14 +323,16 @@ fn revision_of(item: Option<&Item>) -> i64 {
 
 fn condition(step: &Step) -> Compare {
     let target = Target::ModRevision(revision_of(step.new.as_ref()));
-    Compare { keys: key_of(step), relation: Relation::Equal, target }
+    Compare { keys: KeyRange::Key(step.key.clone()), relation: Relation::Equal, target }
 }
 
 fn write(step: &Step) -> Op {
-    match step.old.clone() {
-        Some(Item { value, lease, .. }) => {
-            Op::Put(Put { lease, ..Put::new(step.key.clone(), value.unwrap_or_default()) })
+    let key = step.key.clone();
+    match &step.old {
+        Some(old) => {
+            let value = old.value.clone().unwrap_or_default();
+            Op::Put(Put { lease: old.lease, ..Put::new(key, value) })
         }
-        None => Op::Delete(Delete { keys: key_of(step), previous: false }),
+        None => Op::Delete(Delete { keys: KeyRange::Key(key), previous: false }),
     }
 }

@@ -1,20 +1,24 @@
 //! Keeps a plan in a file, so that it needs little memory and outlives its command.
 //!
 //! The steps have old values, which may be secrets. Until the operator confirms them they are in a
-//! file without a name, and afterwards in one that only its owner can read.
+//! file without a name, and afterwards in one that only its owner can read. The writer's journal is
+//! appended to that file, so that a later command knows what the earlier ones have done.
 
 use crate::error::CliError;
 use crate::output::warn;
 use crate::shared::EXIT_OTHER;
-use raft_kv_core::client::plan::{Checkpoint, Header, Step};
+use raft_kv_core::client::plan::{Action, Checkpoint, Header, Journal, Preview, Step, Writer};
 use raft_kv_core::config::REQUEST_BYTES_CEILING;
 use raft_kv_core::id::Incarnation;
+use raft_kv_core::request::TxnLimits;
+use raft_kv_display::kubernetes::Placement;
+use raft_kv_display::outcome::Outcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Metadata};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use tempfile::{NamedTempFile, SpooledTempFile};
 
@@ -24,11 +28,20 @@ const DRAFT_BYTES_MAX: usize = 16 << 20;
 /// A step has its key up to three times, and JSON takes up to six bytes for one.
 const LINE_BYTES_MAX: u64 = 20 * REQUEST_BYTES_CEILING as u64;
 
+/// The size of the buffers for reading and writing steps in order.
+const BUFFER_BYTES: usize = 256 << 10;
+
 /// A plan that is being made.
 pub(super) struct Draft {
     path: PathBuf,
-    header: Header,
+    limits: TxnLimits,
     steps: BufWriter<SpooledTempFile>,
+    /// The offset of each step, and then that of the end.
+    offsets: Vec<u64>,
+    /// A buffer for one step.
+    line: Vec<u8>,
+    preview: Preview,
+    outcome: Outcome,
 }
 
 trait Source: BufRead + Seek {}
@@ -39,8 +52,13 @@ impl<T: Read + Seek> Source for BufReader<T> {}
 pub(super) struct PlanFile {
     path: PathBuf,
     pub(super) header: Header,
-    /// What an earlier command has finished.
-    pub(super) finished: Checkpoint,
+    /// Summarizes the steps that are left to write, and all that are skipped.
+    pub(super) preview: Preview,
+    /// Counts all steps.
+    pub(super) outcome: Outcome,
+    /// What the file says about the progress, and the journal of the earlier commands.
+    checkpoint: Checkpoint,
+    journal: Journal,
     /// The steps, the offset of the first, and the index of the next.
     steps: Box<dyn Source>,
     start: u64,
@@ -62,39 +80,87 @@ pub(super) fn path(dir: &Path, cluster: Incarnation, command: impl Hash) -> Path
     dir.join(format!("{:016x}-{hash:016x}.plan", cluster.0))
 }
 
-/// The plans for `cluster` in `dir`.
+/// The caller's own plans for `cluster` in `dir`.
 pub(super) fn unfinished(dir: &Path, cluster: Incarnation) -> impl Iterator<Item = PathBuf> {
-    let (entries, start) = (fs::read_dir(dir).into_iter().flatten(), format!("{:016x}", cluster.0));
-    let own =
-        entries.flatten().filter(move |it| it.file_name().to_string_lossy().starts_with(&start));
-    own.map(|entry| entry.path())
+    let start = format!("{:016x}", cluster.0);
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries
+        .filter(move |entry| entry.file_name().to_string_lossy().starts_with(&start))
+        .filter(|entry| entry.metadata().is_ok_and(|metadata| distrust(&metadata).is_none()))
+        .map(|entry| entry.path())
+}
+
+/// Why somebody else may have written a file, if that is so. A plan's name is predictable, and its
+/// steps are executed with the caller's permissions.
+fn distrust(metadata: &Metadata) -> Option<&'static str> {
+    if !metadata.is_file() {
+        Some("it is not a regular file")
+    } else if metadata.uid() != rustix::process::geteuid().as_raw() {
+        Some("it belongs to another user")
+    } else if metadata.mode() & 0o022 != 0 {
+        Some("other users can write to it")
+    } else {
+        None
+    }
 }
 
 impl Draft {
-    pub(super) fn new(path: PathBuf, header: Header) -> Self {
+    pub(super) fn new(path: PathBuf, limits: TxnLimits) -> Self {
         // If this fails, so does the first use of the directory.
         let _ = DirBuilder::new().recursive(true).mode(0o700).create(dir_of(&path));
-        let steps = BufWriter::new(SpooledTempFile::new_in(DRAFT_BYTES_MAX, dir_of(&path)));
-        Self { path, header, steps }
+        let file = SpooledTempFile::new_in(DRAFT_BYTES_MAX, dir_of(&path));
+        Self {
+            path,
+            limits,
+            steps: BufWriter::with_capacity(BUFFER_BYTES, file),
+            offsets: vec![0],
+            line: Vec::new(),
+            preview: Preview::new(limits),
+            outcome: Outcome::default(),
+        }
     }
 
-    pub(super) fn add(&mut self, steps: Vec<Step>) -> Result<(), CliError> {
-        for step in steps.into_iter().map(Step::stripped) {
-            write_line(&mut self.steps, &step).map_err(|error| unwritable(&self.path, &error))?;
-            self.header.steps += 1;
-        }
+    pub(super) fn add(&mut self, step: Step) -> Result<(), CliError> {
+        let step = step.stripped();
+        self.preview.add(&step);
+        self.outcome.add(&step);
+        self.line.clear();
+        write_line(&mut self.line, &step)
+            .and_then(|()| self.steps.write_all(&self.line))
+            .map_err(|error| unwritable(&self.path, &error))?;
+        self.offsets.push(self.offsets[self.offsets.len() - 1] + self.line.len() as u64);
         Ok(())
     }
 
-    pub(super) fn finish(self) -> Result<PlanFile, CliError> {
-        let Self { path, header, steps } = self;
+    /// A draft with the same steps, as `placements` order and change them.
+    pub(super) fn rearranged(self, placements: &[Placement]) -> Result<Self, CliError> {
+        let Self { path, limits, steps, offsets, .. } = self;
+        let mut file = steps.into_inner().map_err(|failure| unwritable(&path, failure.error()))?;
+        let mut read_step = |index: usize| {
+            let mut line = vec![0; (offsets[index + 1] - offsets[index]) as usize];
+            file.seek(SeekFrom::Start(offsets[index]))?;
+            file.read_exact(&mut line)?;
+            parse_line(&line)
+        };
+        let mut draft = Self::new(path.clone(), limits);
+        for placement in placements {
+            let step = read_step(placement.index).map_err(|error| unwritable(&path, &error))?;
+            draft.add(placement.apply(step))?;
+        }
+        Ok(draft)
+    }
+
+    pub(super) fn finish(self, header: Header) -> Result<PlanFile, CliError> {
+        let Self { path, steps, offsets, preview, outcome, .. } = self;
         let steps = steps.into_inner().map_err(|failure| unwritable(&path, failure.error()))?;
-        let steps = Box::new(BufReader::new(steps));
         Ok(PlanFile {
             path,
-            header,
-            finished: Checkpoint::default(),
-            steps,
+            header: Header { steps: offsets.len() as u64 - 1, ..header },
+            preview,
+            outcome,
+            checkpoint: Checkpoint::default(),
+            journal: Journal::default(),
+            steps: Box::new(BufReader::with_capacity(BUFFER_BYTES, steps)),
             start: 0,
             next: 0,
             saved: None,
@@ -103,25 +169,82 @@ impl Draft {
 }
 
 impl PlanFile {
-    /// Opens a saved plan.
-    pub(super) fn open(path: &Path) -> Result<Self, CliError> {
-        let open = || {
-            let file = File::options().read(true).write(true).open(path)?;
-            file.try_lock().map_err(|_| io::Error::other("another command is using it"))?;
-            let mut steps = Box::new(BufReader::new(file.try_clone()?));
-            let finished: Checkpoint = read_line(&mut steps)?;
-            let has_room = steps.stream_position()? == finished.line().len() as u64;
-            let header: Header = read_line(&mut steps)?;
-            if header.format != Header::FORMAT
-                || !has_room
-                || finished.steps.max(finished.skipped) > header.steps
-            {
-                return Err(io::Error::other("it has another format"));
-            }
-            let (path, start) = (path.to_owned(), steps.stream_position()?);
-            Ok(Self { path, header, finished, steps, start, next: 0, saved: Some(file) })
+    /// Opens a saved plan that the operator has named.
+    pub(super) fn open(path: &Path, limits: TxnLimits) -> Result<Self, CliError> {
+        let file = File::options().read(true).write(true).open(path);
+        let file = file.map_err(|error| unreadable(path, &error))?;
+        if let Some(reason) = file.metadata().ok().as_ref().and_then(distrust) {
+            warn(&format!("trust the plan {} only after its preview: {reason}", path.display()));
+        }
+        Self::load(path, file, limits)
+    }
+
+    /// Opens the plan that an earlier command has left at `path`, if there is one. Fails unless
+    /// only the caller can have written it.
+    pub(super) fn find(path: &Path, limits: TxnLimits) -> Result<Option<Self>, CliError> {
+        let check = |metadata: &Metadata| match distrust(metadata) {
+            Some(reason) => Err(untrusted(path, reason)),
+            None => Ok(()),
         };
-        open().map_err(|error| unreadable(path, &error))
+        let Ok(metadata) = fs::symlink_metadata(path) else { return Ok(None) };
+        check(&metadata)?;
+        // The name may lead to another file by now, so the open file is checked too.
+        let file = File::options().read(true).write(true).custom_flags(libc::O_NOFOLLOW).open(path);
+        let file = file.map_err(|error| unreadable(path, &error))?;
+        check(&file.metadata().map_err(|error| unreadable(path, &error))?)?;
+        Self::load(path, file, limits).map(Some)
+    }
+
+    fn load(path: &Path, file: File, limits: TxnLimits) -> Result<Self, CliError> {
+        let mut plan = Self::read(path, file, limits).map_err(|error| unreadable(path, &error))?;
+        plan.rewind()?;
+        while let Some(step) = plan.step(plan.next)? {
+            plan.outcome.add(&step);
+            if plan.is_in_preview(&step) {
+                plan.preview.add(&step);
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Reads what surrounds the steps.
+    fn read(path: &Path, file: File, limits: TxnLimits) -> io::Result<Self> {
+        file.try_lock().map_err(|_| io::Error::other("another command is using it"))?;
+        let mut steps = BufReader::with_capacity(BUFFER_BYTES, file.try_clone()?);
+        let checkpoint: Checkpoint = read_line(&mut steps)?;
+        let has_room = steps.stream_position()? == checkpoint.line().len() as u64;
+        let header: Header = read_line(&mut steps)?;
+        if header.format != Header::FORMAT || !has_room || checkpoint.finished > header.steps {
+            return Err(io::Error::other("it has another format"));
+        }
+        let start = steps.stream_position()?;
+        for _ in 0..header.steps {
+            if steps.skip_until(b'\n')? == 0 {
+                return Err(corrupt());
+            }
+        }
+        let mut journal = Journal::default();
+        loop {
+            let line = next_line(&mut steps)?;
+            if !line.ends_with(b"\n") {
+                // A crash has cut this entry off. The writer finds out again what it said.
+                file.set_len(steps.stream_position()? - line.len() as u64)?;
+                break;
+            }
+            journal.merge(&parse_line(&line)?);
+        }
+        Ok(Self {
+            path: path.to_owned(),
+            header,
+            preview: Preview::new(limits),
+            outcome: Outcome::default(),
+            checkpoint,
+            journal,
+            steps: Box::new(steps),
+            start,
+            next: 0,
+            saved: Some(file),
+        })
     }
 
     /// Makes the plan durable under its name, unless it is.
@@ -129,11 +252,12 @@ impl PlanFile {
         let mut save = || {
             if self.saved.is_none() {
                 let mut file = NamedTempFile::new_in(dir_of(&self.path))?;
-                file.write_all(self.finished.line().as_bytes())?;
-                write_line(&mut file, &self.header)?;
+                let mut buffered = BufWriter::with_capacity(BUFFER_BYTES, file.as_file_mut());
+                buffered.write_all(self.checkpoint.line().as_bytes())?;
+                write_line(&mut buffered, &self.header)?;
                 self.steps.rewind()?;
-                io::copy(&mut self.steps, &mut file)?;
-                file.as_file().sync_all()?;
+                io::copy(&mut self.steps, &mut buffered)?;
+                buffered.into_inner()?.sync_all()?;
                 file.as_file().lock()?;
                 self.saved = Some(file.persist_noclobber(&self.path)?);
                 File::open(dir_of(&self.path))?.sync_all()?;
@@ -151,6 +275,11 @@ impl PlanFile {
         }
     }
 
+    /// A writer that continues where the earlier commands have stopped.
+    pub(super) fn writer(&self, limits: TxnLimits) -> Writer {
+        Writer::new(limits, self.checkpoint, self.journal.clone())
+    }
+
     /// Goes back to the first step.
     pub(super) fn rewind(&mut self) -> Result<(), CliError> {
         self.next = 0;
@@ -158,41 +287,76 @@ impl PlanFile {
         sought.map(drop).map_err(|error| unreadable(&self.path, &error))
     }
 
-    /// Reads on to the step with this index.
-    pub(super) fn step(&mut self, index: u64) -> Result<Option<Step>, CliError> {
-        let mut step = None;
-        while self.next <= index && index < self.header.steps {
-            step = Some(read_line(&mut self.steps).map_err(|it| unreadable(&self.path, &it))?);
-            self.next += 1;
-        }
-        Ok(step)
+    /// Calls `consumer` with a function that reads on to the step with a given index.
+    pub(super) fn supply_steps<T>(
+        &mut self,
+        consumer: impl FnOnce(&mut dyn FnMut(u64) -> Option<Step>) -> T,
+    ) -> Result<T, CliError> {
+        let mut failure = None;
+        let result = consumer(&mut |index| {
+            self.step(index).unwrap_or_else(|error| {
+                failure = Some(error);
+                None
+            })
+        });
+        failure.map_or(Ok(result), Err)
     }
 
-    /// Visits the steps that are left to write, and all that the plan skips.
+    /// Visits the steps of the preview that have this `action`.
     pub(super) fn for_each(
         &mut self,
+        action: Action,
         mut visit: impl FnMut(&Step) -> io::Result<()>,
     ) -> Result<(), CliError> {
         self.rewind()?;
         while let Some(step) = self.step(self.next)? {
-            if self.next > self.finished.steps || step.skip.is_some() {
+            if step.action() == action && self.is_in_preview(&step) {
                 visit(&step)?;
             }
         }
         Ok(())
     }
 
-    /// Notes the number of finished steps. It needs no fsync, because a step can be repeated.
-    pub(super) fn record(&self, finished: Checkpoint) -> Result<(), CliError> {
-        let write = |file: &File| file.write_all_at(finished.line().as_bytes(), 0);
-        self.saved.iter().try_for_each(write).map_err(|error| unwritable(&self.path, &error))
+    /// Stores the progress of `writer`. That needs no fsync, because a step can be repeated.
+    pub(super) fn record(&mut self, writer: &mut Writer) -> Result<(), CliError> {
+        let Some(file) = &self.saved else { return Ok(()) };
+        let mut record = || {
+            if let Some(entries) = writer.take_new_entries() {
+                let mut line = Vec::new();
+                write_line(&mut line, &entries)?;
+                file.write_all_at(&line, file.metadata()?.len())?;
+            }
+            if self.checkpoint != writer.checkpoint() {
+                self.checkpoint = writer.checkpoint();
+                file.write_all_at(self.checkpoint.line().as_bytes(), 0)?;
+            }
+            Ok(())
+        };
+        record().map_err(|error| unwritable(&self.path, &error))
     }
 
     /// Deletes a finished plan.
-    pub(super) fn remove(self) {
+    pub(super) fn remove(&self) {
         if let Some(Err(error)) = self.saved.as_ref().map(|_| fs::remove_file(&self.path)) {
             warn(&format!("cannot remove {} ({error}); delete it", self.path.display()));
         }
+    }
+
+    /// Reads on to the step with this index.
+    fn step(&mut self, index: u64) -> Result<Option<Step>, CliError> {
+        let mut step = None;
+        while self.next <= index && index < self.header.steps {
+            let read =
+                read_line(&mut self.steps).map_err(|error| unreadable(&self.path, &error))?;
+            step = Some(self.journal.mark(self.next, read));
+            self.next += 1;
+        }
+        Ok(step)
+    }
+
+    /// Whether the step that was read last is left to write, or is skipped.
+    fn is_in_preview(&self, step: &Step) -> bool {
+        self.next > self.checkpoint.finished || step.skip.is_some()
     }
 }
 
@@ -205,10 +369,31 @@ fn write_line(file: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
     writeln!(file)
 }
 
-fn read_line<T: DeserializeOwned>(file: &mut impl BufRead) -> io::Result<T> {
+fn next_line(file: &mut impl BufRead) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
     file.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
-    serde_json::from_slice(&line).map_err(|_| io::Error::other("it is damaged or incomplete"))
+    Ok(line)
+}
+
+fn parse_line<T: DeserializeOwned>(line: &[u8]) -> io::Result<T> {
+    serde_json::from_slice(line).map_err(|_| corrupt())
+}
+
+fn read_line<T: DeserializeOwned>(file: &mut impl BufRead) -> io::Result<T> {
+    parse_line(&next_line(file)?)
+}
+
+fn corrupt() -> io::Error {
+    io::Error::other("it is corrupt or incomplete")
+}
+
+fn untrusted(path: &Path, reason: &str) -> CliError {
+    let message = format!(
+        "refusing the saved plan {}, because {reason}; nothing was written; remove it, or give a \
+         directory of your own as --plan-dir",
+        path.display()
+    );
+    CliError::Other { code: "untrusted_plan", message, exit_code: EXIT_OTHER }
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> CliError {

@@ -120,6 +120,16 @@ impl Client {
         ResponseFuture { client: self.clone(), id }
     }
 
+    /// Completes once the clock has advanced by at least `duration`.
+    pub(super) fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<> {
+        let client = self.clone();
+        let until = self.now() + duration;
+        // The next tick may come at once, so it does not count.
+        std::future::poll_fn(move |_| {
+            if duration.is_zero() || client.now() > until { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
     /// Reads the node's own state. This agrees with its watches, and works without a quorum.
     pub(super) fn read(&self, read: Read) -> ResponseFuture {
         self.call(Request::Read { read, consistency: Consistency::Local })

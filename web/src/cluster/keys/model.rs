@@ -11,6 +11,7 @@ use super::heartbeat::Heartbeat;
 use super::leases::{self, LeaseFilter, LeasePage};
 use super::location::Location;
 use super::past;
+use super::plan::Plan;
 use super::query::Query;
 use super::recent::{Scope, parse_filter};
 use super::search::{self, End, Search};
@@ -272,9 +273,9 @@ impl Model {
 
     fn poll_bulk(&mut self) {
         let Some(result) = self.bulk.as_mut().and_then(|it| it.poll(&self.client)) else { return };
-        // The dialog stays to name the keys that have changed since the preview.
-        self.bulk.take_if(|bulk| bulk.plan().is_none_or(|plan| plan.skipped.steps() == 0));
-        self.notice = Some(result);
+        if self.bulk.take_if(|bulk| !bulk.plan().is_some_and(Plan::needs_attention)).is_some() {
+            self.notice = Some(result);
+        }
         self.show_write(self.location.clone());
     }
 

@@ -12,7 +12,8 @@ use raft_kv_core::request::{Request, Status, StoreStatus};
 use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::KeyRange;
-use raft_kv_display::history::{Row, Rows, marks_namespace};
+use raft_kv_display::history::{Row, Rows};
+use raft_kv_display::kubernetes::{self, marks_namespace};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -57,7 +58,9 @@ pub(super) fn parse_filter(text: &[u8]) -> Filter {
     for word in String::from_utf8_lossy(text).split_whitespace() {
         match (word.split_once(':'), word.strip_prefix('-')) {
             (Some(("user", name)), _) => filter.user = Some(name.to_owned()),
-            (Some(("namespace", name)), _) => filter.namespace = Some(name.into()),
+            (Some(("namespace", name)), _) => {
+                filter.namespace = Some(kubernetes::namespace(name.into()));
+            }
             (Some(("is", "delete")), _) => filter.deletes_only = true,
             (_, Some(part)) => filter.excluded.push(pattern(part)),
             (_, None) => filter.patterns.push(pattern(word)),

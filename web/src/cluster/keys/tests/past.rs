@@ -83,11 +83,15 @@ fn revert_writes_only_after_its_preview_and_only_under_its_prefix() {
     browser.open("/app/?at=5");
     browser.click("Revert…");
     browser.assert_shows("1 to delete, 1 to change, 1 to create. This is one transaction.");
+    assert_eq!(browser.html().matches(">= old<").count(), 2, "the values that return are shown");
     assert_eq!(browser.store.revision(), Revision(9));
     browser.confirm();
     let values = ["app/a", "app/b", "app/d", "other"].map(|key| browser.value(key));
     assert_eq!(values, [Some("old".into()), Some("old".into()), None, Some("new".into())]);
-    assert_eq!(browser.model.notice.as_deref(), Some("Put back 3 keys at revision 10."));
+    assert_eq!(
+        browser.model.notice.as_deref(),
+        Some("Put back 2 keys and deleted 1 key at revision 10.")
+    );
     assert_eq!(browser.model.location.link(), "/app/");
 }
 
@@ -99,7 +103,7 @@ fn revert_skips_and_names_a_key_that_has_changed_since_the_preview() {
     browser.put("app/b", "theirs");
     browser.confirm();
     browser.assert_shows(r#">b</code><span class="muted">it has changed since the preview"#);
-    browser.assert_shows("Put back 2 keys at revision 11, and skipped 1.");
+    browser.assert_shows("Put back 1 key and deleted 1 key at revision 11, and skipped 1.");
     assert_eq!(browser.value("app/b"), Some("theirs".into()));
 }
 
@@ -137,6 +141,16 @@ fn leased_key_is_restored_only_on_request_and_while_its_lease_lasts() {
 }
 
 #[test]
+fn values_that_return_are_listed_before_leased_keys() {
+    let mut browser = Fixture::new(&["app/settings"]);
+    browser.put_leased("app/event", "v", 7);
+    browser.delete("app/");
+    browser.click("Undo");
+    let html = browser.html();
+    assert!(html.find(">= old<").unwrap() < html.find("it has or had a lease").unwrap());
+}
+
+#[test]
 fn stopped_plan_waits_and_is_finished_without_its_history() {
     let mut browser = with_changes();
     browser.operations_max = 1;
@@ -153,7 +167,10 @@ fn stopped_plan_waits_and_is_finished_without_its_history() {
     browser.cluster = Incarnation(1);
     assert_eq!(browser.value("app/a"), None);
     browser.confirm();
-    assert_eq!(browser.model.notice.as_deref(), Some("Put back 3 keys at revisions 10..12."));
+    assert_eq!(
+        browser.model.notice.as_deref(),
+        Some("Put back 2 keys and deleted 1 key at revisions 10..12.")
+    );
 }
 
 #[test]
@@ -177,12 +194,76 @@ fn pages_of_changes_join_up_keep_a_namespace_whole_and_say_where_they_end() {
     browser.assert_shows("The history starts at revision 5");
     browser.open("/?at=63");
     browser.click("Revert…");
-    browser.assert_shows("namespaces/shop was already marked for deletion");
+    browser.assert_shows("already marked for deletion: /registry/namespaces/shop.");
     browser.click("Cancel");
     browser.click("Undo");
-    browser.assert_shows("stop kube-controller-manager");
     browser.confirm();
     assert_eq!((browser.store.len(), browser.value(namespace)), (61, Some("{}".into())));
+}
+
+const NAMESPACE: &str = "/registry/namespaces/shop";
+const SERVICE: &str = "/registry/services/specs/shop/web";
+const SET: &str = "/registry/statefulsets/shop/db";
+const POD: &str = "/registry/pods/shop/db-0";
+const SERVICE_VALUE: &str = r#"{"spec":{"clusterIP":"10.0.0.7"}}"#;
+
+/// Revision 6 has deleted a namespace with a Service, and a StatefulSet that owns a pod.
+fn with_deleted_namespace() -> Fixture {
+    let mut browser = Fixture::new(&[""; 0]);
+    browser.put(NAMESPACE, r#"{"metadata":{"uid":"shop"}}"#);
+    browser.put(POD, r#"{"metadata":{"uid":"pod","ownerReferences":[{"uid":"set"}]}}"#);
+    browser.put(SET, r#"{"metadata":{"uid":"set"}}"#);
+    browser.put(SERVICE, SERVICE_VALUE);
+    browser.delete("/registry/");
+    browser
+}
+
+#[test]
+fn namespace_returns_in_layers_and_the_result_waits_for_the_check() {
+    let mut browser = with_deleted_namespace();
+    browser.click("Undo");
+    browser.confirm();
+    let exist = |browser: &Fixture| [SET, POD, NAMESPACE].map(|key| browser.value(key).is_some());
+    assert_eq!(exist(&browser), [true, false, false]);
+    browser.put(SET, r#"{"metadata":{"uid":"set"},"status":{}}"#);
+    browser.advance(3);
+    assert_eq!(exist(&browser), [true, true, false]);
+    browser.advance(3);
+    assert_eq!(exist(&browser), [true; 3]);
+    browser.assert_shows("Checking that the keys stay");
+    browser.advance(5);
+    browser.assert_shows(">Put back 4 keys at revisions 7,9..10.<");
+}
+
+#[test]
+fn result_names_the_objects_that_did_not_stay() {
+    let mut browser = with_deleted_namespace();
+    browser.click("Undo");
+    browser.confirm();
+    browser.advance(6);
+    browser.delete(POD);
+    browser.put(SET, r#"{"metadata":{"uid":"another"}}"#);
+    browser.put("/registry/services/specs/other/web", SERVICE_VALUE);
+    browser.advance(5);
+    browser.assert_shows(r#"db-0</code><span class="muted">it was deleted again"#);
+    browser.assert_shows(r#"shop/db</code><span class="muted">it was replaced"#);
+    browser.assert_shows("its cluster IP 10.0.0.7 belongs to other/web too");
+    browser.assert_shows("But 3 keys did not stay so;");
+    browser.assert_shows("stop kube-controller-manager, repeat this");
+}
+
+#[test]
+fn service_whose_address_is_taken_returns_only_on_request() {
+    let mut browser = with_deleted_namespace();
+    browser.put("/registry/services/specs/other/web", SERVICE_VALUE);
+    browser.click("Deletes");
+    browser.click("Undo");
+    browser.assert_shows("3 to create, 1 to skip");
+    browser.click("Include conflicting Services");
+    browser.assert_shows("will share their addresses");
+    browser.confirm();
+    browser.advance(11);
+    assert_eq!(browser.model.notice.as_deref(), Some("Put back 4 keys at revisions 8..10."));
 }
 
 #[test]

@@ -2,20 +2,23 @@
 
 use super::Dialog;
 use super::widgets::{self, Buttons, note, text, warning};
-use crate::cluster::keys::bulk::{Bulk, Order, Plan, Preview};
+use crate::cluster::keys::bulk::{Bulk, Order, Preview};
 use crate::cluster::keys::client::describe;
 use crate::cluster::keys::model::{Action, Model};
+use crate::cluster::keys::plan::Plan;
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
 use raft_kv_core::client::plan::{self, Filter, Goal, Selection, Skip};
 use raft_kv_core::error::Error;
+use raft_kv_core::health::capitalize;
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_display::escape;
 
 pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialog {
     let (title, verb) = match &bulk.order {
         Order::Plan(Selection { goal, .. }) => {
-            (format!("{goal}?"), if matches!(goal, Goal::Undo { .. }) { "Undo" } else { "Revert" })
+            let title = if bulk.is_confirmed { goal.to_string() } else { format!("{goal}?") };
+            (title, if matches!(goal, Goal::Undo { .. }) { "Undo" } else { "Revert" })
         }
         Order::Delete(_) => ("Delete these keys?".to_owned(), "Delete"),
     };
@@ -29,8 +32,8 @@ pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialo
     let options = options(bulk).into_iter().map(|(label, it)| buttons.add("small", label, it));
     let options = Some(Vec::from_iter(options)).filter(|all| !all.is_empty());
     let options = options.map(|all| VNode::of("div", "row").children(all));
-    let warnings = bulk.plan().into_iter().flat_map(|plan| plan.warnings.texts());
-    let warnings = warnings.map(|text| warning(&format!("{text}.")));
+    let warnings = bulk.plan().into_iter().flat_map(|plan| &plan.header.warnings);
+    let warnings = warnings.map(|warning| text("p", "key-risk", &(capitalize(warning) + ".")));
     Dialog {
         heading: vec![text("h2", "", &title), note(&scope(&bulk.order))],
         preview: bulk.preview.as_ref().map(|it| preview(it, bulk, model)).unwrap_or_default(),
@@ -46,7 +49,9 @@ fn scope(order: &Order) -> String {
         if matches!(order, Order::Plan(_)) { "Only the changed keys" } else { "All keys" };
     let keys = match (order.keys(), &filter.namespace) {
         (KeyRange::Key(key), _) => escape::label(key),
-        (_, Some(name)) => format!("The namespace {} and its objects", escape::label(name)),
+        (_, Some(namespace)) => {
+            format!("The namespace {} and its objects", escape::label(&namespace.name))
+        }
         (keys, _) if keys.start().is_empty() => format!("{subject}, among those that you may read"),
         (keys, _) => format!("{subject} that start with {}", escape::label(keys.start())),
     };
@@ -70,6 +75,9 @@ fn options(bulk: &Bulk) -> Vec<(&'static str, Action)> {
     let options = [
         skips(Skip::Conflict).then(|| ("Include conflicts", with(|it| it.overwrites = true))),
         skips(Skip::Leased).then(|| ("Include leased keys", with(|it| it.includes_leased = true))),
+        skips(Skip::AddressTaken).then(|| {
+            ("Include conflicting Services", with(|wider| wider.includes_taken_addresses = true))
+        }),
         can_save.then_some(("Save the plan", Action::SavePlan)),
     ];
     options.into_iter().flatten().collect()
@@ -88,8 +96,15 @@ fn preview(preview: &Preview, bulk: &Bulk, model: &Model) -> Vec<VNode> {
     let mut rows = Vec::new();
     match preview {
         Preview::Plan(plan) => {
-            let listed = if plan.skipped.steps() > 0 { &plan.skipped } else { &plan.preview };
-            for (action, count, steps) in listed.groups() {
+            for loss in &plan.losses {
+                rows.push(row("lost", &loss.key, &loss.reason.to_string()));
+            }
+            rows.extend(rest(plan.outcome.lost, plan.losses.len()));
+            let listed = if plan.has_surprises() { &plan.skipped } else { &plan.preview };
+            // Every namespace has leased Events, which would push the keys that return out of view.
+            let mut groups = Vec::from_iter(listed.groups());
+            groups.sort_by_key(|(action, ..)| *action == plan::Action::Skip(Skip::Leased));
+            for (action, count, steps) in groups {
                 rows.extend(steps.iter().map(|step| {
                     let remark = step.skip.map(|reason| reason.to_string());
                     let remark = remark.unwrap_or_else(|| widgets::last_change(step, model.clock));
@@ -120,7 +135,10 @@ fn message(bulk: &Bulk) -> VNode {
     let summary = match &bulk.preview {
         None => return note("Preparing the preview…"),
         Some(Preview::TooLarge) => return warning(widgets::TOO_MANY_CHANGES),
-        Some(Preview::Plan(plan)) if bulk.is_writing() => format!("Put back {}…", progress(plan)),
+        Some(Preview::Plan(plan)) if bulk.is_writing() && plan.is_written() => {
+            "Checking that the keys stay as they were written…".to_owned()
+        }
+        Some(Preview::Plan(plan)) if bulk.is_writing() => format!("Wrote {}…", progress(plan)),
         Some(Preview::Plan(plan)) if bulk.is_confirmed => return warning(&plan.result()),
         Some(Preview::Plan(plan)) => plan.preview.to_string(),
         Some(Preview::Delete(_)) if bulk.is_writing() => "Waiting for the cluster…".to_owned(),
@@ -134,7 +152,7 @@ fn message(bulk: &Bulk) -> VNode {
 }
 
 fn progress(Plan { writer, preview, .. }: &Plan) -> String {
-    format!("{} of {}", writer.progress().keys, format::count(preview.writes() as usize, "key"))
+    format!("{} of {}", writer.keys(), format::count(preview.writes() as usize, "key"))
 }
 
 fn failure(error: &Error, plan: Option<&Plan>) -> String {

@@ -2,7 +2,7 @@
 
 /// The content of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Content<'a> {
+pub(crate) enum Content<'a> {
     /// A varint, or a number of fixed width.
     Number(u64),
     /// A string, bytes or a message.
@@ -11,11 +11,11 @@ pub(super) enum Content<'a> {
 
 /// Iterates over the numbers and contents of a message's fields.
 #[derive(Clone)]
-pub(super) struct Fields<'a>(&'a [u8]);
+pub(crate) struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
     /// Returns `None` unless all of `bytes` is a message. Nested messages are not checked.
-    pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
+    pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let mut rest = Self(bytes);
         while !rest.0.is_empty() {
             rest.next()?;
@@ -24,17 +24,17 @@ impl<'a> Fields<'a> {
     }
 
     /// The last content of a field, as a parser with a schema would choose.
-    pub(super) fn get(&self, number: u64) -> Option<Content<'a>> {
+    pub(crate) fn get(&self, number: u64) -> Option<Content<'a>> {
         self.clone().filter(|field| field.0 == number).last().map(|field| field.1)
     }
 
     /// A field's bytes, which are empty by default.
-    pub(super) fn bytes(&self, number: u64) -> &'a [u8] {
+    pub(crate) fn bytes(&self, number: u64) -> &'a [u8] {
         if let Some(Content::Bytes(bytes)) = self.get(number) { bytes } else { &[] }
     }
 
     /// A field's number, which is 0 by default.
-    pub(super) fn number(&self, number: u64) -> u64 {
+    pub(crate) fn number(&self, number: u64) -> u64 {
         if let Some(Content::Number(value)) = self.get(number) { value } else { 0 }
     }
 
