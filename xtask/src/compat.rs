@@ -2,7 +2,7 @@
 
 use crate::run::{self, Result, cargo};
 use crate::steps::{Step, run_steps};
-use crate::{dist, tools};
+use crate::{dist, tools, web};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -16,6 +16,8 @@ first step that fails.
                area against a leader and against a follower (default 5)
   etcdctl      etcdctl's commands
   kubernetes   kube-apiserver and kube-controller-manager
+  undo         ten deleted namespaces are brought back while Kubernetes'
+               controllers run, one of them from the page in Chromium
   migration    kubeadm's etcd is replaced by raft-kv, and then by etcd again
   membership   kubeadm's and etcdctl's steps to add, move and remove members
   archive      continuous backup into MinIO under faults, 100 restores, and a
@@ -73,10 +75,11 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 14] = [
+    let steps: [Step<&dyn Fn() -> Result>; 15] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "etcdctl", run: &etcdctl },
         Step { name: "kubernetes", run: &kubernetes },
+        Step { name: "undo", run: &undo },
         Step { name: "migration", run: &|| with_kubeadm("migration.py") },
         Step { name: "membership", run: &|| with_kubeadm("membership.py") },
         Step { name: "archive", run: &archive },
@@ -114,6 +117,21 @@ fn kubernetes() -> Result {
         ),
     ];
     consumer("kubernetes.py", &["--tls"], programs)
+}
+
+fn undo() -> Result {
+    tools::browser()?;
+    // The node embeds the page.
+    web::build(web::Profile::Dist)?;
+    let programs = [
+        ("OPENSSL", tools::openssl()?),
+        ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
+        (
+            "KUBE_CONTROLLER_MANAGER",
+            tools::kubernetes("KUBE_CONTROLLER_MANAGER", "kube-controller-manager")?,
+        ),
+    ];
+    consumer("undo.py", &[], programs)
 }
 
 /// Runs a script whose cluster kubeadm creates.
