@@ -26,12 +26,12 @@ fn step(replica: &mut Replica, input: UndoInput) {
 /// Completes the writes of the log. Returns the undo tasks, and whether a checkpoint was written.
 fn settle(replica: &mut Replica) -> (Vec<UndoTask>, bool) {
     let mut tasks = Vec::new();
-    let mut has_saved = false;
+    let mut has_checkpoint = false;
     loop {
         let Effects { write, undo, .. } = replica.effects();
         tasks.extend(undo);
-        let Some(write) = write else { return (tasks, has_saved) };
-        has_saved |= write.snapshot.is_some();
+        let Some(write) = write else { return (tasks, has_checkpoint) };
+        has_checkpoint |= write.snapshot.is_some();
         replica.step(replica.state.now, Input::Persisted(write.seq));
     }
 }
@@ -64,8 +64,8 @@ fn changes_wait_in_memory_for_the_next_file_but_a_snapshot_writes_them_at_once()
     assert_eq!(set_and_compact(&mut replica), []);
     assert_eq!(replica.store_status().oldest_revision, Revision(1));
     replica.step(replica.state.now, Input::Snapshot);
-    let (tasks, has_saved) = settle(&mut replica);
-    assert_eq!((only_write(tasks).last(), has_saved), (Revision(3), true));
+    let (tasks, has_checkpoint) = settle(&mut replica);
+    assert_eq!((only_write(tasks).last(), has_checkpoint), (Revision(3), true));
 }
 
 #[test]

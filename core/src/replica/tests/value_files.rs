@@ -125,7 +125,7 @@ fn handle_takes_no_more_memory_than_the_bytes_did() {
 }
 
 #[test]
-fn saved_values_leave_the_memory_and_change_neither_hash_nor_snapshot() {
+fn flushed_values_leave_the_memory_and_change_neither_hash_nor_snapshot() {
     let cold = Fixture::cold(25);
     let mut warm = Fixture::cold(0);
     (0..25).for_each(|number| warm.set(number, number));
@@ -165,7 +165,7 @@ fn only_a_nodes_own_decoder_accepts_a_local_snapshot_or_a_handle() {
 }
 
 #[test]
-fn save_writes_only_what_is_new_and_still_in_use() {
+fn flush_writes_only_what_is_new_and_still_in_use() {
     let mut fixture = Fixture::cold(20);
     (100..105).for_each(|of| fixture.set(0, of));
     fixture.compact();
@@ -226,7 +226,7 @@ fn small_files_are_joined() {
 
 /// Titan #212: a reader lost its file to the collector.
 #[test]
-fn clone_reads_a_file_that_a_later_save_has_dropped() {
+fn clone_reads_a_file_that_a_later_flush_has_dropped() {
     let mut fixture = Fixture::cold(5);
     let clone = fixture.store.clone();
     (0..5).for_each(|number| fixture.delete(number));
@@ -238,7 +238,7 @@ fn clone_reads_a_file_that_a_later_save_has_dropped() {
 
 /// Badger #2143: the collector revived a key that was deleted while it ran.
 #[test]
-fn late_save_and_late_read_revive_no_deleted_key() {
+fn late_flush_and_late_read_revive_no_deleted_key() {
     let mut fixture = Fixture::cold(10);
     (1..10).for_each(|number| fixture.delete(number));
     fixture.compact();
@@ -281,7 +281,7 @@ fn value_that_a_put_has_kept_outlives_its_first_version() {
 }
 
 #[test]
-fn failed_save_leaves_the_values_in_memory() {
+fn failed_flush_leaves_the_values_in_memory() {
     struct Full;
     impl ValueDirectory for Full {
         fn open(&self, _: u64) -> SharedFile {
@@ -345,7 +345,7 @@ fn file_of_another_node_is_corruption() {
 }
 
 #[test]
-fn save_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
+fn flush_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
     let mut fixture = Fixture::cold(10);
     let intact = Fixture::cold(10);
     (2..10).for_each(|number| fixture.delete(number));
@@ -457,7 +457,7 @@ fn sort_by_cold_values_keeps_only_the_result_in_memory() {
 }
 
 #[test]
-fn load_spills_its_values_and_asks_for_a_save() {
+fn load_spills_its_values_and_asks_for_a_flush() {
     let source = Fixture::cold(100);
     let mut files = MemoryValues::new();
     let mut decoder = Decoder::for_node(LIMITS);

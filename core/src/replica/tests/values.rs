@@ -280,7 +280,7 @@ fn corrupt_value_ends_a_watch_before_any_later_change_or_progress() {
 }
 
 #[test]
-fn save_that_ends_while_a_job_applies_is_not_lost() {
+fn checkpoint_that_ends_while_a_job_applies_is_not_lost() {
     let mut cluster =
         Cluster { held_kind: Some(JobKind::Apply), holds_checkpoints: true, ..Cluster::new(1) };
     cluster.call(0, put("c", "c")).unwrap();

@@ -10,7 +10,8 @@ use raft_kv_core::client::plan::Filter;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Request, Status, StoreStatus};
-use raft_kv_display::history::{Row, Rows, marks_namespace};
+use raft_kv_display::history::{Row, Rows};
+use raft_kv_display::kubernetes::{self, marks_namespace};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -55,7 +56,9 @@ pub(super) fn parse_filter(text: &[u8]) -> Filter {
     for word in String::from_utf8_lossy(text).split_whitespace() {
         match (word.split_once(':'), word.strip_prefix('-')) {
             (Some(("user", name)), _) => filter.user = Some(name.to_owned()),
-            (Some(("namespace", name)), _) => filter.namespace = Some(name.into()),
+            (Some(("namespace", name)), _) => {
+                filter.namespace = Some(kubernetes::namespace(name.into()));
+            }
             (Some(("is", "delete")), _) => filter.deletes_only = true,
             (_, Some(part)) => filter.excluded.push(pattern(part)),
             (_, None) => filter.patterns.push(pattern(word)),
