@@ -10,3 +10,12 @@ pub(super) mod name;
 pub(crate) mod node_history;
 pub(crate) mod undo;
 pub(crate) mod values;
+
+use std::time::Duration;
+
+/// How much of a large file is written per fsync. That takes a disk a few milliseconds, which is
+/// how long it may delay an fsync of the log.
+pub(super) const SYNC_BYTES: usize = 1 << 20;
+
+/// The pause before a write is repeated that has failed on a full disk.
+pub(super) const DISK_FULL_RETRY: Duration = Duration::from_secs(1);

@@ -11,6 +11,7 @@
 
 use crate::fatal::Fatal;
 use crate::identity::Identity;
+use crate::storage::files::SYNC_BYTES;
 use crate::storage::files::datadir::{DIRECTORY_MODE, DataDir, create_private, is_full};
 use crate::storage::files::name::hex;
 use crate::storage::files::values::corruption_in;
@@ -37,9 +38,6 @@ use tracing::{info, warn};
 
 /// The folder of `member` that has the files.
 pub(in crate::storage) const FOLDER: &str = "undo";
-
-/// How much of a file is written per fsync, which is how much can delay an fsync of the log.
-const SYNC_BYTES: usize = 1 << 20;
 
 /// The undo files of a node, for reading.
 #[derive(Debug)]

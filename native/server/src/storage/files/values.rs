@@ -9,6 +9,7 @@
 //! A file is opened for each read, so any number of them takes no descriptors.
 
 use crate::descriptors;
+use crate::storage::files::SYNC_BYTES;
 use crate::storage::files::datadir::{
     DataDir, create_private, is_full, sync_directory, value_file,
 };
@@ -21,9 +22,6 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-
-/// How much of a file is written per fsync, which is how much can delay an fsync of the log.
-const SYNC_BYTES: usize = 1 << 20;
 
 /// The value files of a running node.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 //! A *spare* is a full-length file that is ready to become a segment. With spares, switching
 //! segments does not wait for allocation, and a full disk is detected while a reserve is left.
 
+use crate::storage::files::DISK_FULL_RETRY;
 use crate::storage::files::datadir::{DataDir, create_private, fill_with_zeros, is_full};
 use crate::storage::files::name::{Name, own_files};
 use raft_kv_core::id::EntryId;
@@ -45,9 +46,6 @@ const DELETE_CHUNK_BYTES: u64 = 4 << 20;
 /// After an fsync this slow, the rest of a spare is synced at once. One fsync per chunk would keep
 /// the log waiting for longer than the single large one.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
-
-/// The retry interval for creating a spare on a full disk.
-const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// The pool of spares and its background thread. Deleting a large file is as slow as creating one,
 /// so the thread also does that, when it has no other task.

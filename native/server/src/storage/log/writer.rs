@@ -15,6 +15,7 @@ use crate::error::NodeError;
 use crate::fatal::Fatal;
 use crate::metrics::Fsyncs;
 use crate::storage::clones::Clones;
+use crate::storage::files::DISK_FULL_RETRY;
 use crate::storage::files::datadir::{DataDir, is_full};
 use crate::storage::files::name::{IDENTITY, Name};
 use crate::storage::files::values::ValueFiles;
@@ -46,9 +47,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often an idle writer checks that its files are still in place.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The retry interval for a write that failed on a full disk.
-const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// After an fsync this slow, the writer pauses briefly. The entries that were waiting for a free
 /// write then join the next fsync, instead of the one after it.

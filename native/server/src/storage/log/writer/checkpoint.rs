@@ -16,6 +16,7 @@ use super::{Failure, Writer};
 use crate::background;
 use crate::metrics::Fsyncs;
 use crate::storage::clones::Progress;
+use crate::storage::files::SYNC_BYTES;
 use crate::storage::files::datadir::DataDir;
 use crate::storage::files::name::Name;
 use crate::storage::files::values::ValueFiles;
@@ -31,10 +32,6 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Instant;
-
-/// How much of a snapshot is written per fsync. It takes a disk a few milliseconds, which is how
-/// long a log fsync may be delayed.
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// What the writer has of the current checkpoint.
 #[derive(Default)]
@@ -211,7 +208,7 @@ fn prepare(
     let meta = snapshot.meta.clone();
     let path = dir.snapshot(meta.last);
     let written = dir.write_temporary(&path, |file| {
-        let mut encoder = Encoder::local(snapshot, CHUNK_BYTES);
+        let mut encoder = Encoder::local(snapshot, SYNC_BYTES);
         let mut offset = 0;
         loop {
             let chunk = encoder.chunk(offset).expect("a local snapshot reads no value");

@@ -3,6 +3,7 @@
 use super::Opened;
 use super::state::{RecoveryError, StoredSnapshot, read_error, replay_error};
 use crate::descriptors;
+use crate::storage::files::DISK_FULL_RETRY;
 use crate::storage::files::datadir::{DataDir, is_full};
 use crate::storage::files::undo::UndoQueue;
 use crate::storage::files::values::{Directory, ValueFiles};
@@ -19,11 +20,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::thread::sleep;
-use std::time::Duration;
 use tracing::warn;
-
-/// The retry interval for a value file that a load cannot write.
-const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// The files from which the state at a committed entry follows.
 #[derive(Debug, Default)]
