@@ -12,12 +12,12 @@ use std::process::Command;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask mutants [--again] [--sample N SEED] [--slice | PATH...]
 
-Mutates consensus, and store, replica, client and wal in core. It runs the golden
-scripts on each mutant. Survivors that tests/mutants.txt does not list then face
-slower tests: unit tests, simulated seeds, and the tests of formats, crash images
-and properties. Exits 1 if an unlisted mutant survives them all, or if less than
-85 % of all mutants are caught. Installs cargo-mutants into target/tools. The logs
-are in target/mutants/mutants.out.
+Mutates consensus, and api, values, store, replica, client and wal in core. It runs
+the golden scripts on each mutant. Survivors that tests/mutants.txt does not list
+then face slower tests: unit tests, simulated seeds, and the tests of formats, crash
+images and properties. Exits 1 if an unlisted mutant survives them all, or if less
+than 85 % of all mutants are caught. Installs cargo-mutants into target/tools. The
+logs are in target/mutants/mutants.out.
 
   cargo xtask mutants                   everything: many hours on two cores
   cargo xtask mutants core/src/wal      one module with its submodules
@@ -40,8 +40,15 @@ const SLICE: [&str; 1] = ["consensus/src/quorum.rs"];
 const UNVIABLE: &str = "unviable.txt";
 
 /// The modules that are mutated by default, with their submodules.
-const MODULES: [&str; 5] =
-    ["core/src/store", "consensus/src", "core/src/replica", "core/src/client", "core/src/wal"];
+const MODULES: [&str; 7] = [
+    "core/src/api",
+    "core/src/values",
+    "core/src/store",
+    "consensus/src",
+    "core/src/replica",
+    "core/src/client",
+    "core/src/wal",
+];
 
 /// A set of tests to run against mutants.
 struct Pass {
