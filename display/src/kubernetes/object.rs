@@ -3,7 +3,7 @@
 //! The numbers of the fields are from the generated.proto files of k8s.io/api and
 //! k8s.io/apimachinery.
 
-use super::key::{NAMESPACES, REGISTRY};
+use super::key::{Key, Kind, NAMESPACES, REGISTRY};
 use crate::protobuf::{Content, Fields};
 use raft_kv_core::api::Item;
 use raft_kv_core::bytes::Bytes;
@@ -67,7 +67,11 @@ impl<'a> Object<'a> {
         if !(is_in_registry || has_type) || value.len() > JSON_BYTES_MAX {
             return None;
         }
-        let object = Self::Json(serde_json::from_slice(value).ok().filter(Json::is_object)?);
+        let json: Json = serde_json::from_slice(value).ok()?;
+        if !(has_type || json["metadata"].is_object()) {
+            return None;
+        }
+        let object = Self::Json(json);
         let has_own_key = object.get(NAME).is_some_and(|name| item.key.ends_with(&name));
         (is_in_registry || (has_own_key && object.uid().is_some())).then_some(object)
     }
@@ -87,6 +91,22 @@ impl<'a> Object<'a> {
     /// Whether Kubernetes has begun to delete the object.
     pub(super) fn is_terminating(&self) -> bool {
         self.get(DELETION_TIMESTAMP).is_some()
+    }
+
+    /// Whether both objects have the same `spec`, or the same `data` if they are ConfigMaps or
+    /// Secrets. It is also true if that cannot be known.
+    fn has_content_of(&self, other: &Self) -> bool {
+        match (self, other) {
+            // Both fields have the number 2, and `data` is repeated for each of its entries.
+            (Self::Protobuf(own), Self::Protobuf(other)) => {
+                let is_content = |(number, _): &(u64, Content<'_>)| *number == 2;
+                own.clone().filter(is_content).eq(other.clone().filter(is_content))
+            }
+            (Self::Json(own), Self::Json(other)) => {
+                ["spec", "data"].into_iter().all(|name| own[name] == other[name])
+            }
+            _ => true,
+        }
     }
 
     /// The value of a field, if it is set.
@@ -154,7 +174,7 @@ pub(crate) enum Fate {
     Updated,
     /// It is marked for deletion, and only a finalizer or a grace period keeps it.
     Terminating,
-    /// Another object has its name.
+    /// Another object has its name, or the edit that was undone has been followed by another.
     Replaced,
 }
 
@@ -169,9 +189,16 @@ pub(crate) fn fate(step: &Step, current: &Item, journal: &Journal) -> Option<Fat
         (_, Some(previewed)) => previewed.create_revision == created,
         (_, None) => journal.has_made(created),
     };
+    // Controllers complete the spec of an object that returns, and always manage these kinds.
+    let is_managed = matches!(
+        Key::new(&step.key).kind(),
+        Kind::Volume | Kind::Claim | Kind::Endpoints | Kind::Namespace
+    );
+    let is_edited_again = step.new.is_some() && !is_managed && !written.has_content_of(&object);
     Some(match is_same {
         false => Fate::Replaced,
         true if object.is_terminating() => Fate::Terminating,
+        true if is_edited_again => Fate::Replaced,
         true => Fate::Updated,
     })
 }

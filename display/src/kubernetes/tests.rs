@@ -288,4 +288,20 @@ fn an_object_is_known_by_its_uid_or_if_it_is_encrypted_by_its_creation() {
     assert_eq!(fate_of("k8s:enc:a", "k8s:enc:b", 2), Some(Fate::Updated));
     assert_eq!(fate_of("k8s:enc:a", "k8s:enc:b", 3), Some(Fate::Replaced));
     assert_eq!(fate_of("text", "other text", 2), None);
+    assert_eq!(fate_of(r#"{"address":"a"}"#, r#"{"address":"b"}"#, 2), None);
+}
+
+#[test]
+fn an_edit_that_is_made_again_after_its_undo_is_a_loss() {
+    let in_json = |path: &str, replicas: u8| with_spec(path, &[], json!({ "replicas": replicas }));
+    let in_protobuf = |path: &str, replicas: u8| protobuf(path, "", &[8, replicas]);
+    for encode in [in_json, in_protobuf] {
+        let fate_of = |path, replicas| {
+            let undo = step(&encode(path, 3), Some(&encode(path, 0)));
+            fate(&undo, &encode(path, replicas), &Journal::default())
+        };
+        assert_eq!(fate_of("deployments/shop/web", 3), Some(Fate::Updated));
+        assert_eq!(fate_of("deployments/shop/web", 0), Some(Fate::Replaced));
+        assert_eq!(fate_of("persistentvolumes/data", 0), Some(Fate::Updated));
+    }
 }

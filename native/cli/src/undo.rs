@@ -122,7 +122,7 @@ pub(super) async fn undo(args: UndoArgs, client: &Client, output: &Output) -> Re
     let UndoArgs { span, overwrite, resume, plan, filter, source } = args;
     let run = Run::new(plan, client, output).await?;
     if let Some(path) = resume {
-        return run.finish(PlanFile::open(&path, run.status.txn_limits)?).await;
+        return run.finish(PlanFile::open(&path, run.status.txn_limits, run.args.yes)?).await;
     }
     let command = format!("{:?}", (&span, overwrite, &filter, &source));
     let mut filter = filter.filter();

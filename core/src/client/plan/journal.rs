@@ -22,14 +22,19 @@ impl Checkpoint {
     }
 }
 
-/// The revisions that the writers of a plan have made, and the steps that they have skipped.
+/// The revisions that the writers of a plan have made, and the steps that they have skipped or
+/// finished early.
 ///
-/// Both are sets, so it does no harm to add the same entry twice after an interruption.
+/// All are sets, so it does no harm to add the same entry twice after an interruption.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Journal {
     revisions: Vec<(Revision, Revision)>,
     /// The reasons, by the index of the step.
     skipped: BTreeMap<u64, Skip>,
+    /// The steps that were finished before an earlier one, so that the [`Checkpoint`] could not
+    /// cover them, as ascending runs from a first to a last index.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    finished_early: Vec<(u64, u64)>,
 }
 
 impl Journal {
@@ -47,8 +52,13 @@ impl Journal {
 
     /// Whether a writer of the plan has made `revision`.
     pub fn has_made(&self, revision: Revision) -> bool {
-        let index = self.revisions.partition_point(|(_, last)| *last < revision);
-        self.revisions.get(index).is_some_and(|(first, _)| *first <= revision)
+        contains(&self.revisions, revision)
+    }
+
+    /// Whether the step with this `index` is finished, although the checkpoint may not say so. It
+    /// must not be repeated: if someone has deleted its key since, that would create it again.
+    pub fn has_finished_early(&self, index: u64) -> bool {
+        contains(&self.finished_early, index)
     }
 
     /// Returns the step with this `index`, marked as skipped if a writer has skipped it.
@@ -58,30 +68,43 @@ impl Journal {
 
     /// Adds the entries of `other`.
     pub fn merge(&mut self, other: &Self) {
-        for &(first, last) in &other.revisions {
-            self.add_run(first, last);
+        for &run in &other.revisions {
+            add_run(&mut self.revisions, run, |revision| revision.0);
+        }
+        for &(first, last) in &other.finished_early {
+            self.add_finished_early(first, last);
         }
         self.skipped.extend(&other.skipped);
     }
 
     pub(super) fn add_revision(&mut self, revision: Revision) {
-        self.add_run(revision, revision);
+        add_run(&mut self.revisions, (revision, revision), |revision| revision.0);
+    }
+
+    pub(super) fn add_finished_early(&mut self, first: u64, last: u64) {
+        add_run(&mut self.finished_early, (first, last), |index| index);
     }
 
     pub(super) fn add_skip(&mut self, index: u64, reason: Skip) {
         self.skipped.insert(index, reason);
     }
+}
 
-    /// Inserts a run, and joins it with those that it touches.
-    fn add_run(&mut self, mut first: Revision, mut last: Revision) {
-        let start = self.revisions.partition_point(|run| run.1.0.saturating_add(1) < first.0);
-        while let Some(&run) = self.revisions.get(start)
-            && run.0.0 <= last.0.saturating_add(1)
-        {
-            first = first.min(run.0);
-            last = last.max(run.1);
-            self.revisions.remove(start);
-        }
-        self.revisions.insert(start, (first, last));
+fn contains<T: Copy + Ord>(runs: &[(T, T)], wanted: T) -> bool {
+    let index = runs.partition_point(|(_, last)| *last < wanted);
+    runs.get(index).is_some_and(|(first, _)| *first <= wanted)
+}
+
+/// Inserts a run, and joins it with those that it touches.
+fn add_run<T: Copy + Ord>(runs: &mut Vec<(T, T)>, run: (T, T), number_of: impl Fn(T) -> u64) {
+    let (mut first, mut last) = run;
+    let start = runs.partition_point(|run| number_of(run.1).saturating_add(1) < number_of(first));
+    while let Some(&run) = runs.get(start)
+        && number_of(run.0) <= number_of(last).saturating_add(1)
+    {
+        first = first.min(run.0);
+        last = last.max(run.1);
+        runs.remove(start);
     }
+    runs.insert(start, (first, last));
 }

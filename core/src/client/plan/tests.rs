@@ -266,6 +266,22 @@ fn an_undo_beside_a_writer_is_undone_by_its_own_revisions_and_remembers_its_skip
 }
 
 #[test]
+fn a_transaction_that_has_overtaken_another_is_not_repeated_after_an_interruption() {
+    let store = &mut store_of("k1= k2= k3= k4= k5= k6= k");
+    let steps = plan(store, undo(8, 8));
+    let mut writer = new_writer();
+    let (id, second) = poll_all(&mut writer, &steps).pop().unwrap();
+    writer.on_response(id, serve(store, second)).unwrap();
+    run(store, "bob", "k5=b k6");
+
+    let mut writer = Writer::new(LIMITS, writer.checkpoint(), writer.journal().clone());
+    while let Instruction::Send(id, request) = poll(&mut writer, &steps) {
+        assert!(writer.on_response(id, serve(store, request)).unwrap().is_empty());
+    }
+    assert_eq!(contents(store), "k1= k2= k3= k4= k5=b");
+}
+
+#[test]
 fn a_layer_waits_for_the_earlier_steps_and_pauses_again_after_an_interruption() {
     let store = &mut store_of("k1= k2= k3= k4= k5= k6= k7= k");
     let mut steps = plan(store, undo(9, 9));

@@ -65,6 +65,8 @@ pub struct BatchId(u64);
 struct Batch {
     /// Each with its index in the plan.
     steps: Vec<(u64, Step)>,
+    /// The index of its last step.
+    last_index: u64,
     load: Load,
     pause_ms: Option<u32>,
     /// What is read before the transaction is repeated, the last first.
@@ -157,13 +159,20 @@ impl Writer {
     pub fn on_response(&mut self, id: BatchId, response: Response) -> Result<Vec<Step>, Error> {
         let Some(batch) = self.batches.get_mut(&id) else { return Ok(Vec::new()) };
         let settled = batch.on_response(response)?;
+        let mut finished_early = None;
         if batch.steps.is_empty() {
+            let last_index = batch.last_index;
             self.batches.remove(&id);
+            let has_earlier = self.batches.keys().next().is_some_and(|first| *first < id);
+            finished_early = has_earlier.then_some(last_index);
         }
         self.keys += settled.keys;
         for journal in [&mut self.journal, &mut self.new_entries] {
             if let Some(revision) = settled.revision {
                 journal.add_revision(revision);
+            }
+            if let Some(last_index) = finished_early {
+                journal.add_finished_early(id.0, last_index);
             }
             for (index, _, reason) in &settled.skipped {
                 journal.add_skip(*index, *reason);
@@ -183,9 +192,11 @@ impl Writer {
         while let Some(step) = self.held.take().or_else(|| step_at(self.next_index)) {
             let step = self.journal.mark(self.next_index, step);
             let mut load = batch.load;
-            let fits = match step.skip {
-                Some(_) => step.pause_ms.is_none() || batch.steps.is_empty(),
-                None => load.add(&step, self.limits),
+            let is_open = step.skip.is_none() && !self.journal.has_finished_early(self.next_index);
+            let fits = if is_open {
+                load.add(&step, self.limits)
+            } else {
+                step.pause_ms.is_none() || batch.steps.is_empty()
             };
             if !fits {
                 self.held = Some(step);
@@ -193,7 +204,8 @@ impl Writer {
             }
             batch.load = load;
             batch.pause_ms = batch.pause_ms.max(step.pause_ms);
-            if step.skip.is_none() {
+            if is_open {
+                batch.last_index = self.next_index;
                 batch.steps.push((self.next_index, step));
             }
             self.next_index += 1;

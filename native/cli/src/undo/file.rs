@@ -169,11 +169,15 @@ impl Draft {
 }
 
 impl PlanFile {
-    /// Opens a saved plan that the operator has named.
-    pub(super) fn open(path: &Path, limits: TxnLimits) -> Result<Self, CliError> {
+    /// Opens a saved plan that the operator has named. One that somebody else may have written is
+    /// refused if it would run `unseen`, without a confirmation of its preview.
+    pub(super) fn open(path: &Path, limits: TxnLimits, unseen: bool) -> Result<Self, CliError> {
         let file = File::options().read(true).write(true).open(path);
         let file = file.map_err(|error| unreadable(path, &error))?;
         if let Some(reason) = file.metadata().ok().as_ref().and_then(distrust) {
+            if unseen {
+                return Err(untrusted(path, reason, "leave out --yes, and read its preview"));
+            }
             warn(&format!("trust the plan {} only after its preview: {reason}", path.display()));
         }
         Self::load(path, file, limits)
@@ -182,8 +186,9 @@ impl PlanFile {
     /// Opens the plan that an earlier command has left at `path`, if there is one. Fails unless
     /// only the caller can have written it.
     pub(super) fn find(path: &Path, limits: TxnLimits) -> Result<Option<Self>, CliError> {
+        let advice = "remove it, or give a directory of your own as --plan-dir";
         let check = |metadata: &Metadata| match distrust(metadata) {
-            Some(reason) => Err(untrusted(path, reason)),
+            Some(reason) => Err(untrusted(path, reason, advice)),
             None => Ok(()),
         };
         let Ok(metadata) = fs::symlink_metadata(path) else { return Ok(None) };
@@ -317,7 +322,8 @@ impl PlanFile {
         Ok(())
     }
 
-    /// Stores the progress of `writer`. That needs no fsync, because a step can be repeated.
+    /// Stores the progress of `writer`. There is no fsync, because a step can be repeated. After
+    /// a power loss, the result may therefore lack some of the earlier revisions.
     pub(super) fn record(&mut self, writer: &mut Writer) -> Result<(), CliError> {
         let Some(file) = &self.saved else { return Ok(()) };
         let mut record = || {
@@ -356,7 +362,10 @@ impl PlanFile {
 
     /// Whether the step that was read last is left to write, or is skipped.
     fn is_in_preview(&self, step: &Step) -> bool {
-        self.next > self.checkpoint.finished || step.skip.is_some()
+        let index = self.next - 1;
+        let is_finished =
+            index < self.checkpoint.finished || self.journal.has_finished_early(index);
+        !is_finished || step.skip.is_some()
     }
 }
 
@@ -387,10 +396,9 @@ fn corrupt() -> io::Error {
     io::Error::other("it is corrupt or incomplete")
 }
 
-fn untrusted(path: &Path, reason: &str) -> CliError {
+fn untrusted(path: &Path, reason: &str, advice: &str) -> CliError {
     let message = format!(
-        "refusing the saved plan {}, because {reason}; nothing was written; remove it, or give a \
-         directory of your own as --plan-dir",
+        "refusing the saved plan {}, because {reason}; nothing was written; {advice}",
         path.display()
     );
     CliError::Other { code: "untrusted_plan", message, exit_code: EXIT_OTHER }

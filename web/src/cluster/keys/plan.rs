@@ -112,7 +112,9 @@ impl Plan {
     pub(super) fn file(&self) -> String {
         let steps = self.steps.iter().map(|step| json!(step.clone().stripped()));
         let lines = [json!(self.header)].into_iter().chain(steps);
-        let mut file = self.writer.checkpoint().line();
+        // The page may go on writing after the download, so any step may have been sent.
+        let checkpoint = Checkpoint { sent: self.steps.len() as u64, ..self.writer.checkpoint() };
+        let mut file = checkpoint.line();
         file.extend(lines.chain([json!(self.writer.journal())]).map(|line| format!("{line}\n")));
         file
     }
