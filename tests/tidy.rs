@@ -17,7 +17,8 @@ const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "nod
 
 #[test]
 fn parts_of_the_replica_cannot_change_it() {
-    let wiring = "apply disk duties memory requests responses snapshots status tests";
+    // `flush` changes only the clone of a checkpoint.
+    let wiring = "apply disk duties flush memory requests responses snapshots status tests";
     let mut found = code_lines("core/src/replica", |line| {
         words(line).any(|word| word == "Replica")
             || ["State", "Raft", "Store", "Effects"].iter().any(|name| {
@@ -69,7 +70,9 @@ fn assert_core_imports(module: &str, forbidden: &[&str]) {
 fn the_modules_of_the_store_and_of_its_storage_form_no_cycle() {
     let parents: [&[&str]; 4] = [&["api"], &["store"], &["values"], &["replica", "storage"]];
     for parent in parents {
-        let imports = imports_within("core/src/lib.rs", parent);
+        let mut imports = imports_within("core/src/lib.rs", parent);
+        // Nothing imports a file of tests, so it is never part of a cycle.
+        imports.retain(|import| !import.place.contains("/tests.rs:"));
         assert!(!imports.is_empty(), "the search has found no import within {parent:?}");
         let cycles = imports::cycles(&imports).concat();
         let found = Vec::from_iter(cycles.iter().map(ToString::to_string));

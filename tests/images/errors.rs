@@ -209,6 +209,7 @@ impl Checkpoints<'_> {
         let mut leader = Snapshot::default();
         self.log.iter().for_each(|entry| leader.apply(entry).unwrap());
         self.state = Snapshot::default();
+        storage.discard_checkpoint()?;
         storage.write(DiskWrite::installing(&leader))?;
         self.disk.acknowledge(self.log.len() as u64);
         self.state = storage.load(leader.meta, Self::limits())?;

@@ -1,9 +1,9 @@
 //! Records the file operations that a node's writes cause, and the state that recovery must return
 //! after each WAL record.
 //!
-//! The operations mirror `native/server/src/storage/log/writer.rs`: a local snapshot is stored in the
-//! background and referenced by a later record, a batch of writes shares one fsync, and obsolete
-//! files are retired after that fsync.
+//! The operations mirror `native/server/src/storage/log/writer.rs`: a local snapshot is stored in
+//! the background and referenced by a later record, a batch of writes shares one fsync, and
+//! obsolete files are retired after that fsync.
 
 use crate::cluster::{DurableState, apply};
 use crate::directory::{Directory, FileId, Name, SALT, Step};

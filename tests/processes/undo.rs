@@ -193,6 +193,8 @@ fn a_plan_that_others_may_have_written_is_neither_executed_nor_recommended() {
     assert!(cli(&cluster, "undo 2 --dry-run").stderr.contains(&file));
     fs::set_permissions(&file, Permissions::from_mode(0o620)).unwrap();
     assert_refused("other users can write to it");
+    let named = cli(&cluster, &format!("undo --resume {file} --yes"));
+    assert!(named.code == 1 && named.stderr.contains("leave out --yes"), "{named:?}");
     fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
 
     let moved = cluster.dir().join("moved");

@@ -13,7 +13,7 @@ pub(crate) struct Import {
     pub from: String,
     pub to: String,
     /// As `file:line`.
-    place: String,
+    pub place: String,
 }
 
 impl fmt::Display for Import {

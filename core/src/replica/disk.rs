@@ -72,7 +72,7 @@ impl Replica {
         }
         match self.storage.repairs.poll(&self.state) {
             Some(RepairStep::Scan(file)) => {
-                self.start_job(Job::scan(self.state.store.clone(), file))
+                self.start_job(Job::scan(self.state.store.clone(), file));
             }
             Some(RepairStep::Send(to, message)) => self.send(to, PeerBody::Repair(message)),
             Some(RepairStep::Complete(file)) => {

@@ -5,6 +5,7 @@
 //! | Question | Module |
 //! |---|---|
 //! | When does a checkpoint start, and what follows if it fails? | `checkpoints` |
+//! | How much may it rewrite? | `flush` |
 //! | When is an undo file written or removed? | `undo` |
 //! | What does a purge still have to do? | `purge` |
 //! | How much of the disk may each kind of file take? | `space` |
@@ -21,6 +22,7 @@
 mod checkpoints;
 mod clones;
 mod donor;
+mod flush;
 mod pacing;
 mod protocol;
 mod purge;
@@ -31,8 +33,8 @@ mod space;
 mod undo;
 mod waits;
 
-pub use checkpoints::flush_values;
 pub use clones::CloneHolder;
+pub use flush::flush_values;
 pub use protocol::{Shortage, StorageInput, StorageTask, UndoInput};
 pub use repair_message::RepairMessage;
 pub(super) use repair_message::{Message, Request};

@@ -264,7 +264,7 @@ impl Store {
             }
             let mut bytes = 0;
             self.mvcc.scan(keys, self.mvcc.head(), budget, |version| {
-                bytes += version.size().min(operand_bytes)
+                bytes += version.size().min(operand_bytes);
             })?;
             budget.spend(1 + bytes / BYTES_PER_UNIT)
         };

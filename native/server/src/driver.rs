@@ -358,7 +358,7 @@ impl Driver {
                     match error {
                         RecoveryError::Corrupt(reason) => drop(self.corruption.set(reason)),
                         RecoveryError::Value(corruption) => {
-                            drop(self.replay_corruption.set(corruption))
+                            drop(self.replay_corruption.set(corruption));
                         }
                         RecoveryError::Unsupported(file, format) => {
                             self.fatal.set(unsupported_error(&file, format));
@@ -475,7 +475,7 @@ impl Driver {
                 *bcrypt_cost = self.shared.settings.options.bcrypt_cost.or(*bcrypt_cost);
             }
             self.clients.respond(ticket, response, |kind, response| {
-                self.instruments.on_response(kind, response)
+                self.instruments.on_response(kind, response);
             });
         }
         for (stream, response) in watch {

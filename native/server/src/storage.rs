@@ -1,7 +1,7 @@
 //! The data directory. No other part of a node touches files.
 //!
-//! This module only executes. The replica's [storage](raft_kv_core::replica::storage) decides what is
-//! written and deleted, and when. Its tasks come through the [writer](log::writer) and the
+//! This module only executes. The replica's [storage](raft_kv_core::replica::storage) decides
+//! what is written and deleted, and when. Its tasks come through the [writer](log::writer) and the
 //! [undo thread](files::undo), and their results go back as [`reports`].
 //!
 //! | Folder | Contents |

@@ -9,6 +9,7 @@ use raft_kv_core::api::{
 };
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
+use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::{Change, Member};
 use raft_kv_core::request::Request;
 
@@ -17,6 +18,11 @@ pub(crate) const DEPTH_MAX: usize = 30;
 pub(crate) const OVERLAP_MAX: usize = 16;
 pub(crate) const NAME_BYTES_MAX: usize = 255;
 pub(crate) const TTL_MAX: u64 = 9_000_000_000;
+
+/// Whether a certificate can name a user at `node`. If not, root needs a password there.
+pub(crate) fn accepts_certificates(node: NodeId) -> bool {
+    !node.0.is_multiple_of(4)
+}
 
 /// A reason to reject a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Random callers, and the requests of an administrator who keeps changing their permissions.
 
 use crate::model::validity::NAME_BYTES_MAX;
+use crate::model::validity::accepts_certificates;
 use crate::random::Random;
 use crate::workload::requests::unusual_keys;
 use raft_kv_core::api::{
@@ -31,11 +32,6 @@ pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {
 
 /// The key for tokens that a client proposes when it turns authentication on. No node may use it.
 pub(crate) const CLIENT_TOKEN_KEY: &str = "chosen by a client";
-
-/// Whether a certificate can name a user at `node`. If not, root needs a password there.
-pub(crate) fn accepts_certificates(node: NodeId) -> bool {
-    !node.0.is_multiple_of(4)
-}
 
 /// What the driver of `node` tells its replica at `now` about logging in.
 pub(crate) fn login_setup(node: NodeId, now: Instant) -> LoginSetup {

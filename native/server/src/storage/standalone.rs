@@ -68,7 +68,7 @@ impl StandaloneStorage {
     }
 
     /// Makes `write` durable. If it has a local snapshot, that checkpoint is only prepared,
-    /// and no other may follow.
+    /// and must be [discarded](Self::discard_checkpoint) before another follows.
     ///
     /// # Errors
     /// The writer has stopped after a failure.
@@ -92,13 +92,31 @@ impl StandaloneStorage {
         loop {
             match self.reports.recv_timeout(FAILURE_POLL_INTERVAL) {
                 Ok(StorageInput::CheckpointPrepared) => {
-                    self.writer.execute(StorageTask::CommitCheckpoint)
+                    self.writer.execute(StorageTask::CommitCheckpoint);
                 }
                 Ok(StorageInput::CheckpointFailed(_)) => {
-                    self.writer.execute(StorageTask::RetryCheckpoint)
+                    self.writer.execute(StorageTask::RetryCheckpoint);
                 }
                 Ok(StorageInput::CheckpointSkipped) => self.write(write.clone())?,
                 Ok(StorageInput::CheckpointCommitted { files, .. }) => return Ok(files),
+                Ok(_) | Err(_) => self.fatal.check()?,
+            }
+        }
+    }
+
+    /// Waits for the checkpoint that a write has begun, and discards it, as a replica does when a
+    /// leader's snapshot has replaced its store.
+    ///
+    /// # Errors
+    /// The writer has stopped after a failure.
+    pub fn discard_checkpoint(&mut self) -> Result<(), NodeError> {
+        loop {
+            match self.reports.recv_timeout(FAILURE_POLL_INTERVAL) {
+                Ok(StorageInput::CheckpointPrepared | StorageInput::CheckpointFailed(_)) => {
+                    self.writer.execute(StorageTask::DiscardCheckpoint);
+                    return Ok(());
+                }
+                Ok(StorageInput::CheckpointSkipped) => return Ok(()),
                 Ok(_) | Err(_) => self.fatal.check()?,
             }
         }

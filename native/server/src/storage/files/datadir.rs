@@ -8,13 +8,13 @@
 //! | `segment-<number>.wal` | a log segment |
 //! | `retired-<number>.wal` | a segment that is kept only for followers and archivers that lag |
 //! | `snapshot-<term>-<index>.snap` | a snapshot |
-//! | `values-<number>.val` | large values, see [`values`](crate::values) |
+//! | `values-<number>.val` | large values, see [`values`](super::values) |
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `corrupt-<name>` | a file of an earlier incarnation, kept until this one is a voter |
-//! | `raft-kv.history` | events and samples, see [`node_history`](crate::storage::files::node_history) |
-//! | `wal-dir` | a link to the segments on another disk, see [`wal_dir`](crate::storage::startup::wal_dir) |
+//! | `raft-kv.history` | events and samples, see [`node_history`](super::node_history) |
+//! | `wal-dir` | a link to the segments on another disk, see `startup::wal_dir` |
 //! | `purged` | which purge is complete |
-//! | `undo/` | compacted changes, see [`undo`](crate::storage::files::undo) |
+//! | `undo/` | compacted changes, see [`undo`](super::undo) |
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
 //!
 //! The locks are on the directories themselves, so that a rejected start leaves no lock file.

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 /// The name of the identity file.
 pub(in crate::storage) const IDENTITY: &str = "identity";
 
-/// The name of the link to the log's folder, if that is [on another disk](crate::storage::startup::wal_dir).
+/// The name of the link to the log's folder, if that is
+/// [on another disk](crate::storage::startup::wal_dir).
 pub(in crate::storage) const WAL_LINK: &str = "wal-dir";
 
 /// The name prefix of quarantined files.

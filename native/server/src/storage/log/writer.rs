@@ -442,7 +442,7 @@ impl Writer {
                     self.last_written = Fingerprint::of(number, offset, &bytes);
                 }
                 Op::Retire { segment, snapshot } => {
-                    self.unsynced.retire = Some((segment, snapshot))
+                    self.unsynced.retire = Some((segment, snapshot));
                 }
             }
         }

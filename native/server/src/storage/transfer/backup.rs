@@ -57,7 +57,8 @@ impl StateClone {
     /// directory, so that the client holds neither memory nor the log.
     ///
     /// # Errors
-    /// That of `send` or of the file, or a value is [corrupt](crate::storage::files::values::corruption_in).
+    /// That of `send` or of the file, or a value is
+    /// [corrupt](crate::storage::files::values::corruption_in).
     pub(crate) fn stream(
         self,
         cluster: ClusterId,

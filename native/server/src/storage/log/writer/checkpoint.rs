@@ -40,7 +40,7 @@ pub(super) enum Checkpoint {
     None,
     /// A failure returns the snapshot.
     Preparing(JoinHandle<Result<Prepared, (Box<Snapshot>, Failure)>>),
-    Prepared(Prepared),
+    Prepared(Box<Prepared>),
     /// The disk was full. The replica decides whether the snapshot is tried again.
     Failed(Box<Snapshot>),
 }
@@ -121,7 +121,7 @@ impl Writer {
         self.checkpoint = match std::mem::take(&mut self.checkpoint) {
             Checkpoint::Preparing(thread) => match thread.join().expect("preparing does not panic")
             {
-                Ok(prepared) => Checkpoint::Prepared(prepared),
+                Ok(prepared) => Checkpoint::Prepared(Box::new(prepared)),
                 Err((snapshot, failure)) => {
                     failure.ignore_if_full()?;
                     self.report_shortage(&snapshot);
@@ -150,7 +150,7 @@ impl Writer {
         let Checkpoint::Prepared(prepared) = std::mem::take(&mut self.checkpoint) else {
             unreachable!("only a checkpoint that is prepared is committed")
         };
-        let Prepared { meta, temporary, files } = prepared;
+        let Prepared { meta, temporary, files } = *prepared;
         let last = meta.last;
         // If no entry was applied since the previous checkpoint, both snapshots have the same name,
         // and the log has that name already. The rename is therefore part of the commit.
