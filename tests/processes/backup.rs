@@ -315,7 +315,7 @@ fn salvage_exports_the_writes_before_the_corruption_and_none_after_it() {
         old.kill(1);
         let (dir, file) = (old.data_dir(1), old.dir().join("rescue"));
         let mut bytes = fs::read(&segments(&dir)[0]).unwrap();
-        let position = bytes.windows(6).position(|it| it == b"CORRUPTION").unwrap();
+        let position = bytes.windows(10).position(|window| window == b"CORRUPTION").unwrap();
         bytes[position] ^= 1;
         fs::write(&segments(&dir)[0], bytes).unwrap();
 

@@ -35,7 +35,10 @@ fn take_snapshot(cluster: &Cluster) {
     });
     // The outcome may be unknown on a busy machine, but the wait below needs only the effect.
     cluster.cli(["--timeout", "50", "compact"]);
-    wait_until("node 3 has a snapshot", || status(cluster, 3)["snapshot_index"] != 0);
+    wait_until("node 3 has a checkpoint", || {
+        let snapshots = files(&cluster.data_dir(3), "snapshot-");
+        snapshots.iter().any(|path| path.extension().is_some_and(|extension| extension == "snap"))
+    });
 }
 
 #[test]

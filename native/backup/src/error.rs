@@ -78,7 +78,7 @@ impl BackupError {
             ErrorKind::Storage => "io",
             ErrorKind::Foreign => "cluster_mismatch",
             ErrorKind::Unsupported => "version_mismatch",
-            ErrorKind::Corrupt => "corrupt_value",
+            ErrorKind::Corrupt => "corrupt",
             ErrorKind::NotRestorable => "not_restorable",
             #[cfg(feature = "archive")]
             ErrorKind::Cluster(error) => error.code(),

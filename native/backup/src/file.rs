@@ -237,7 +237,7 @@ fn read_error(path: &Path, error: &FormatError) -> BackupError {
         FormatError::Length { actual, expected } => format!(
             "backup {path} is {}: it has {actual} bytes instead of {expected}; copy it again, or \
              use another backup",
-            if actual < expected { "truncated or corrupt" } else { "corrupt_value" }
+            if actual < expected { "truncated or corrupt" } else { "corrupt" }
         ),
         FormatError::Checksum => format!(
             "backup {path} is corrupt: its SHA-256 checksum does not match; copy it again, or use \

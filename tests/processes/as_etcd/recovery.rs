@@ -70,7 +70,7 @@ fn etcd_that_may_have_more_than_its_database_is_refused_untouched() {
     for (name, is_corrupt, reason) in [
         ("behind", false, "only up to entry"),
         ("grown", false, "other members"),
-        ("stopped", true, "corrupt_value"),
+        ("stopped", true, "corrupt"),
     ] {
         let members = Members::prepare(1);
         let member = unpack(&members, name, 1);

@@ -265,7 +265,7 @@ async fn retention_keeps_an_intact_full_backup_from_before_its_start() {
                 panic!()
             };
             if is_corrupt && matches!(kind, Kind::Part { number: 1, .. }) && point.index.0 == 13 {
-                fs::write(&path, "corrupt_value").unwrap();
+                fs::write(&path, "corrupt").unwrap();
             }
             let stored_at = UNIX_EPOCH + HOUR * (100 + point.index.0 as u32);
             File::open(path).unwrap().set_modified(stored_at).unwrap();
