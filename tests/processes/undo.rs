@@ -224,9 +224,9 @@ fn a_selection_that_matches_nothing_is_an_error_but_one_that_needs_no_write_is_n
 #[test]
 fn kubernetes_objects_return_in_layers_and_a_service_only_if_its_address_is_free() {
     let cluster = Cluster::start_with_size(1, 0);
-    let service = r#"{"spec":{"clusterIP":"10.0.0.7"}}"#;
+    let service = r#"{"metadata":{},"spec":{"clusterIP":"10.0.0.7"}}"#;
     for (key, value) in [
-        ("namespaces/shop", "{}"),
+        ("namespaces/shop", r#"{"metadata":{}}"#),
         ("pods/shop/pod", r#"{"metadata":{"ownerReferences":[{"uid":"job"}]}}"#),
         ("jobs/shop/job", r#"{"metadata":{"uid":"job"}}"#),
         ("services/specs/shop/web", service),

@@ -10,8 +10,8 @@ use crate::disk::lacks_a_file;
 use crate::linearizability::certificate::Effect;
 use crate::linearizability::{Call, Operation, Outcome};
 use crate::model::Model;
+use crate::model::validity::CLIENT_TOKEN_KEY;
 use crate::sometimes::{Point, Sometimes};
-use crate::workload::access::CLIENT_TOKEN_KEY;
 use raft_kv_core::api::{
     AuthChange, Command, KeyRange, Outcome as Applied, Range, Read, Session, Write,
 };

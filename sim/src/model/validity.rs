@@ -19,6 +19,9 @@ pub(crate) const OVERLAP_MAX: usize = 16;
 pub(crate) const NAME_BYTES_MAX: usize = 255;
 pub(crate) const TTL_MAX: u64 = 9_000_000_000;
 
+/// The key for tokens that a client proposes when it turns authentication on. No node may use it.
+pub(crate) const CLIENT_TOKEN_KEY: &str = "chosen by a client";
+
 /// Whether a certificate can name a user at `node`. If not, root needs a password there.
 pub(crate) fn accepts_certificates(node: NodeId) -> bool {
     !node.0.is_multiple_of(4)

@@ -1,7 +1,7 @@
 //! Random callers, and the requests of an administrator who keeps changing their permissions.
 
 use crate::model::validity::NAME_BYTES_MAX;
-use crate::model::validity::accepts_certificates;
+use crate::model::validity::{CLIENT_TOKEN_KEY, accepts_certificates};
 use crate::random::Random;
 use crate::workload::requests::unusual_keys;
 use raft_kv_core::api::{
@@ -29,9 +29,6 @@ pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {
     let has_token = auth.is_enabled() || random.below(8) == 0;
     Caller::User { name, password_revision: random.pick(&choices).filter(|_| has_token) }
 }
-
-/// The key for tokens that a client proposes when it turns authentication on. No node may use it.
-pub(crate) const CLIENT_TOKEN_KEY: &str = "chosen by a client";
 
 /// What the driver of `node` tells its replica at `now` about logging in.
 pub(crate) fn login_setup(node: NodeId, now: Instant) -> LoginSetup {

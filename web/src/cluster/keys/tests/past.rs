@@ -204,7 +204,7 @@ const NAMESPACE: &str = "/registry/namespaces/shop";
 const SERVICE: &str = "/registry/services/specs/shop/web";
 const SET: &str = "/registry/statefulsets/shop/db";
 const POD: &str = "/registry/pods/shop/db-0";
-const SERVICE_VALUE: &str = r#"{"spec":{"clusterIP":"10.0.0.7"}}"#;
+const SERVICE_VALUE: &str = r#"{"metadata":{},"spec":{"clusterIP":"10.0.0.7"}}"#;
 
 /// Revision 6 has deleted a namespace with a Service, and a StatefulSet that owns a pod.
 fn with_deleted_namespace() -> Fixture {
