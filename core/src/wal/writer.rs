@@ -213,9 +213,40 @@ impl Wal {
     fn retire(&mut self) -> Op {
         let last: Option<EntryId> = self.snapshot.as_ref().map(|snapshot| snapshot.last);
         let covered = last.unwrap_or_default().index;
-        while self.segments.len() > 1 && self.segments[0].1 <= covered {
+        // A segment may have had entries beyond the end of the log, which a new leader has removed.
+        // An idle log would never pass them, and so the segment would hold up a purge for good.
+        let covers_log = self.next_index <= covered.next();
+        while self.segments.len() > 1 && (covers_log || self.segments[0].1 <= covered) {
             self.segments.remove(0);
         }
         Op::Retire { segment: self.segments[0].0, snapshot: last }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{ClusterId, Incarnation, NodeId, Term};
+    use crate::raft::{Entry, Payload};
+    use crate::time::ClusterTime;
+
+    #[test]
+    fn snapshot_of_the_whole_log_retires_a_segment_with_removed_entries() {
+        let owner = Owner { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
+        let mut wal = Wal::resume(owner, 7, 4_096, &Replayed::default());
+        let write = |term, first, count| {
+            let entry = Entry { term: Term(term), time: ClusterTime(0), payload: Payload::Noop };
+            DiskWrite { first: Index(first), entries: vec![entry; count], ..DiskWrite::default() }
+        };
+        wal.append(&write(1, 1, 9));
+        wal.append(&write(2, 3, 2));
+        wal.append_new_segment();
+        let mut first_live_segment = |last| {
+            let ops = wal.append_stored_snapshot(SnapshotMeta { last, ..SnapshotMeta::default() });
+            let Some(Op::Retire { segment, .. }) = ops.last() else { panic!("{ops:?}") };
+            *segment
+        };
+        assert_eq!(first_live_segment(EntryId::new(2, 3)), 1);
+        assert_eq!(first_live_segment(EntryId::new(2, 4)), 2);
     }
 }

@@ -33,7 +33,8 @@ impl Sim {
         let Some(replica) = &node.replica else { return };
         // Writes that are held back already were counted before the clone existed.
         let memory_limit = replica.store().memory_limit().filter(|_| !replica.holds_writes());
-        let credit = memory_limit.map_or(u64::MAX, |limit| limit.saturating_add(limit / 16));
+        let unused_bytes = replica.store().footprint().unused_bytes();
+        let credit = memory_limit.map_or(u64::MAX, |limit| unused_bytes.saturating_add(limit / 16));
         node.checkpoints.credits.push((holder, credit.max(replica.limits().backlog_bytes_min)));
     }
 
