@@ -22,10 +22,16 @@ fn segment_header_with_any_bit_flipped_is_rejected() {
 fn segment_is_retired_once_a_snapshot_covers_it_and_its_predecessors() {
     for run in runs() {
         let mut newest: BTreeMap<u64, Index> = BTreeMap::new();
+        let mut log_end = Index(0);
         for (write, ops) in run.writes.iter().zip(&run.ops) {
             let (segment, _, bytes) = record(ops);
             let last = Index((write.first.0 + write.entries.len() as u64).saturating_sub(1));
             let last = if write.entries.is_empty() { Index(0) } else { last };
+            if !write.entries.is_empty() {
+                log_end = last;
+            } else if let Some(installed) = &write.installed {
+                log_end = installed.last.index;
+            }
             let newest_there = newest.entry(segment).or_default();
             *newest_there = last.max(*newest_there);
             for op in ops {
@@ -35,9 +41,9 @@ fn segment_is_retired_once_a_snapshot_covers_it_and_its_predecessors() {
                     }
                     Op::Retire { segment: first, snapshot } => {
                         let covered = snapshot.expect("a snapshot is named").index;
-                        while newest.len() > 1
-                            && newest.values().next().is_some_and(|last| *last <= covered)
-                        {
+                        // Entries beyond the end of the log have been removed from it.
+                        let is_covered = |last: &Index| log_end.min(*last) <= covered;
+                        while newest.len() > 1 && newest.values().next().is_some_and(is_covered) {
                             newest.pop_first();
                         }
                         assert_eq!(Some(first), newest.keys().next());
