@@ -149,6 +149,8 @@ struct TrackedNode {
     snapshot: EntryId,
     last: EntryId,
     disk_is_full: bool,
+    /// Whether it holds back writes from a time when its disk was not full.
+    holds_earlier_writes: bool,
     /// Whether it has yet to load a leader's snapshot.
     is_installing: bool,
     transfers: bounds::Transfers,
@@ -290,6 +292,7 @@ impl Checker {
             snapshot: base,
             last: base,
             disk_is_full: false,
+            holds_earlier_writes: false,
             is_installing: false,
             transfers: bounds::Transfers::new(),
             log: TrackedLog::starting_at(base, &self.chains)?,
@@ -366,11 +369,13 @@ impl Checker {
                      durable only up to {durable_commit}"
                 )
             })?;
-            let disk = &mut self.nodes.entry(view.node).or_default().disk;
-            disk.submit(write);
-            bounds::check_writes(view.node, disk.writes_in_flight(), &self.limits)?;
-            bounds::check_reserve(view, write)?;
+            let tracked = self.nodes.entry(view.node).or_default();
+            tracked.disk.submit(write);
+            bounds::check_writes(view.node, tracked.disk.writes_in_flight(), &self.limits)?;
+            bounds::check_reserve(view, write, tracked.holds_earlier_writes)?;
         }
+        let holds_earlier = &mut self.nodes.entry(view.node).or_default().holds_earlier_writes;
+        *holds_earlier = view.holds_writes && (*holds_earlier || !view.disk_is_full);
         self.check_store(view, applied, effects, sometimes)
     }
 

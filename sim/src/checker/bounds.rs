@@ -48,10 +48,11 @@ pub(super) fn check_writes(node: NodeId, in_flight: usize, limits: &Limits) -> C
 }
 
 /// A full disk must get no commands: its reserve is for terms, votes and configurations.
-pub(super) fn check_reserve(view: &View<'_>, write: &DiskWrite) -> Check {
+pub(super) fn check_reserve(view: &View<'_>, write: &DiskWrite, was_held: bool) -> Check {
     let commands = write.entries.iter().filter(|e| matches!(e.payload, Payload::Command(_)));
     let count = commands.count();
-    ensure(!view.disk_is_full || count == 0, Property::Bounds, || {
+    let is_exempt = Exemption::HeldBeforeDiskWasFull.applies_if(was_held);
+    ensure(is_exempt || !view.disk_is_full || count == 0, Property::Bounds, || {
         format!("node {} writes {count} commands to its full disk", view.node)
     })
 }

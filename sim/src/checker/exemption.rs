@@ -69,6 +69,9 @@ pub(crate) enum Exemption {
     /// A log may outgrow its limit while the node cannot take a snapshot: its disk is full, or it
     /// has no snapshot yet and so may not have applied a configuration.
     CannotSnapshot,
+    /// A write that was held back for a clone of the store may have commands although the disk has
+    /// become full meanwhile. Raft has counted it as in flight all along, so the reserve covers it.
+    HeldBeforeDiskWasFull,
     /// The in-flight window is not enforced for probes, which are sent while the match index is
     /// unknown, or for a follower that lost its data, whose progress is about to be reset.
     UnknownMatchIndex,

@@ -37,6 +37,8 @@ pub struct View<'a> {
     pub is_unavailable: bool,
     /// Whether responses on its watch streams are waiting for cold values.
     pub holds_watch_responses: bool,
+    /// Whether writes of its log are waiting for the holder of a clone.
+    pub holds_writes: bool,
     /// The configuration it currently uses.
     pub configuration: &'a Configuration,
     /// Its own limits, which decide what it admits from its clients.
@@ -71,6 +73,7 @@ impl<'a> View<'a> {
             is_loading: raft.inspect().is_loading(),
             is_unavailable: replica.availability() != Availability::Serving,
             holds_watch_responses: replica.holds_watch_responses(),
+            holds_writes: replica.holds_writes(),
             configuration: raft.configuration(),
             limits: replica.limits(),
             log: raft.log(),

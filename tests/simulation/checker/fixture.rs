@@ -298,6 +298,7 @@ fn view<'a>(
         is_loading: false,
         is_unavailable: false,
         holds_watch_responses: false,
+        holds_writes: false,
         configuration,
         log,
         store: &node.store,
