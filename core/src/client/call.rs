@@ -7,7 +7,7 @@
 //! Renewals are the exception. Repeating one is harmless, whereas a cached result could report a
 //! lease that has ended since, so each attempt is executed afresh.
 
-use crate::api::Session;
+use crate::api::{AuthChange, Session, Write};
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
 use crate::request::{Request, Response};
@@ -162,7 +162,7 @@ impl Call {
             error => error.is_transient(),
         };
         if !should_retry {
-            let is_certain = !self.in_doubt || holds_for_all_attempts(&error);
+            let is_certain = !self.in_doubt || holds_for_all_attempts(&self.request, &error);
             return Next::Done(Err(if is_certain { error } else { Error::OutcomeUnknown }));
         }
         self.retry_after(now, error)
@@ -252,8 +252,12 @@ impl Call {
 }
 
 /// Whether the error of one attempt also settles those that got no response.
-fn holds_for_all_attempts(error: &Error) -> bool {
+fn holds_for_all_attempts(request: &Request, error: &Error) -> bool {
+    let enables_auth =
+        matches!(request, Request::Write { write: Write::Auth(AuthChange::Enable { .. }), .. });
     match error {
+        // A node refuses that if root could not log in there, which may differ between the nodes.
+        Error::Invalid { .. } if enables_auth => false,
         // Every node rejects a malformed request. That is not true of a large one, because the
         // node of an earlier attempt may have higher limits.
         Error::Invalid { .. } | Error::DuplicateKey => true,
@@ -275,7 +279,6 @@ fn holds_for_all_attempts(error: &Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Write;
     use crate::error::AuthError;
     use crate::id::LeaseId;
 
@@ -318,6 +321,14 @@ mod tests {
             assert_eq!(after_timeout(error.clone()), Some(Error::OutcomeUnknown));
             assert_eq!(run(write(), &[Some(Error::NoQuorum), Some(error.clone())]).1, Some(error));
         }
+    }
+
+    #[test]
+    fn one_nodes_refusal_to_enable_authentication_settles_no_attempt_in_doubt() {
+        let enable = Write::Auth(AuthChange::Enable { token_key: crate::api::Secret::new("key") });
+        let call = Call::new(enable.into(), Instant::MAX);
+        let refusal = Error::Invalid { reason: "root could not log in".to_owned() };
+        assert_eq!(run(call, &[None, Some(refusal)]).1, Some(Error::OutcomeUnknown));
     }
 
     #[test]
