@@ -71,7 +71,7 @@
 //! 5. Read the log before [`restore`](replica::Replica::restore). Read the snapshot, at startup or
 //!    when the `load` effect names one, while the node participates in Raft. Until
 //!    `Input::SnapshotLoaded`, it serves only status requests and its own leadership transfer.
-//! 6. Verify who sends each client request, and pass that as its [`Caller`](store::auth::Caller).
+//! 6. Verify who sends each client request, and pass that as its [`Caller`](api::Caller).
 //!    A client must never be able to choose it.
 //! 7. Deliver the `watch` responses of each stream in order, and acknowledge them. Run the `jobs`
 //!    on any thread. Give each request its [`Flow`](fair::Flow), and reserve its memory first.

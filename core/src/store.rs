@@ -212,7 +212,8 @@ impl Store {
         self.memory_limit().is_some_and(|capacity| excess > capacity / HOLES_DIVISOR * 3 / 2)
     }
 
-    /// When a [`Write::Tick`] can end the next lease, or `None` if there are no leases.
+    /// When a [tick](crate::api::Write::Tick) can end the next lease, or `None` if there are no
+    /// leases.
     pub fn next_expiry(&self) -> Option<ClusterTime> {
         self.leases.next_expiry()
     }

@@ -33,8 +33,9 @@ pub enum Caller {
     User {
         /// The user's name.
         name: Name,
-        /// The [`User::password_revision`] at the log-in, or `None` for a client certificate. The
-        /// caller is refused once that has changed, even while authentication is off.
+        /// The user's [password revision](crate::store::auth::User::password_revision) at the
+        /// log-in, or `None` for a client certificate. The caller is refused once that has changed,
+        /// even while authentication is off.
         password_revision: Option<u64>,
     },
     /// A client that was admitted only so that it can log in, and has not. It may do nothing, even

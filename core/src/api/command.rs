@@ -93,7 +93,8 @@ pub enum Write {
     KeepAliveBatch(LeaseBatch),
     /// Sets the store's quota. Only leaders propose it.
     SetQuota {
-        /// The limit on [`Store::logical_bytes`](crate::store::Store::logical_bytes), if any.
+        /// The limit on the [logical size](crate::store::footprint::Footprint::logical_bytes), if
+        /// any.
         bytes: Option<u64>,
     },
     /// Discards all history, and has every node remove its bytes from its files, including the undo
@@ -129,7 +130,7 @@ pub enum Read {
     /// Evaluates a transaction that has no puts or deletes.
     Txn(Txn),
     /// Reads one page of a key's retained versions, newest first, including those in the
-    /// [undo history](super::undo).
+    /// [undo history](crate::store::undo).
     History {
         /// The key.
         #[serde(with = "text")]

@@ -131,7 +131,8 @@ pub struct OwnerUsage {
     pub owner: Option<Name>,
     /// The number of leases.
     pub leases: u64,
-    /// The bytes that they count for against the [nearest limit](Store::nearest_limit), without
+    /// The bytes that they count for against the
+    /// [nearest limit](crate::store::Store::nearest_limit), without
     /// their keys.
     pub quota_bytes: u64,
 }

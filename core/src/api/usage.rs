@@ -37,7 +37,8 @@ pub struct PrefixUsage {
     pub keys: u64,
     /// The length of their names and values.
     pub bytes: u64,
-    /// The bytes that they count for against the [nearest limit](Store::nearest_limit).
+    /// The bytes that they count for against the
+    /// [nearest limit](crate::store::Store::nearest_limit).
     pub quota_bytes: u64,
     /// The number of recent puts and deletes.
     pub writes: u64,

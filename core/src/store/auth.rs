@@ -1,9 +1,9 @@
 //! Users, roles and key-range permissions, with the semantics of etcd's Auth service.
 //!
-//! All of it is replicated state. A write carries its [`Caller`] in the log and is checked when it
-//! is applied, so every node reaches the same verdict. A read or a watch is checked against the
-//! store that serves it. Verifying passwords, tokens and certificates is the driver's job: the core
-//! trusts the caller that it is given.
+//! All of it is replicated state. A write carries its [`Caller`](crate::api::Caller) in the log and
+//! is checked when it is applied, so every node reaches the same verdict. A read or a watch is
+//! checked against the store that serves it. Verifying passwords, tokens and certificates is the
+//! driver's job: the core trusts the caller that it is given.
 
 mod access;
 pub mod migration;

@@ -1,13 +1,13 @@
 //! The capacity: the limits that follow from the memory and the disks of the nodes. They apply in
-//! addition to any [quota](super::quota).
+//! addition to any quota.
 //!
 //! The *disk limit* counts the current keys with their values, the leases and the claims. The
 //! *memory limit* counts the same without the [large values](crate::values).
 //!
 //! Once a count reaches its limit, the store is *full* and rejects the writes that would add to it.
-//! That raises no [alarm](super::alarm), so none has to be disarmed.
+//! That raises no [alarm](crate::api::Alarm), so none has to be disarmed.
 //!
-//! The [history](super::history) gets the part of each limit that is unused, so a delete frees
+//! The history gets the part of each limit that is unused, so a delete frees
 //! space at once. The log and the sessions are bounded in proportion to the smaller one.
 
 use crate::api::{Failure, Key, Op, Put};

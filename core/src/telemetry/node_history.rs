@@ -162,7 +162,7 @@ pub enum Alarm {
     Quota,
     /// The node's state differs from the majority's.
     Diverged,
-    /// An administrator has stopped writes with one of the [store's alarms](crate::store::alarm).
+    /// An administrator has stopped writes with one of the [store's alarms](crate::api::Alarm).
     Manual,
 }
 

@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// files from several places.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1 << 63);
 
-/// A temporary file for [`Values::spill`](crate::values::Values::spill). It has no name, so only
-/// this process can read it, and its space returns when the last clone of the store is dropped,
-/// even after a crash.
+/// A temporary file for [`Values::spill`](raft_kv_core::values::Values::spill). It has no name, so
+/// only this process can read it, and its space returns when the last clone of the store is
+/// dropped, even after a crash.
 #[derive(Debug)]
 pub struct Scratch {
     /// Where the file may be created, the best place last.
