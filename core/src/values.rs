@@ -5,7 +5,7 @@
 //! more than 128 bytes: its number, its length and its checksum. This module maps handles to bytes,
 //! as the value log does in WiscKey (FAST 2016). It knows nothing of keys or revisions.
 //!
-//! # The life of a value
+//! # The states of a value
 //!
 //! 1. A new value gets the next number. It is *dirty*: only the cache and Raft's log have it.
 //! 2. A checkpoint *flushes* the dirty values to new files. They then stay in the cache until that
@@ -264,8 +264,8 @@ impl Values {
     }
 
     /// Moves the dirty values to files and empties the cache, if they take much memory. Blocks.
-    /// Whoever builds a store without a replica calls this after every few megabytes, and so needs
-    /// memory only for the keys.
+    /// Code that builds a store without a replica calls this after every few megabytes, and so
+    /// needs memory only for the keys.
     ///
     /// # Errors
     ///

@@ -14,7 +14,7 @@ pub enum Wait {
     Congestion,
     /// The tenant's puts would replace the whole history within a second.
     Pace,
-    /// The leader's dirty values are near their limit, and a checkpoint is under way.
+    /// The leader's dirty values are near their limit, and a checkpoint is in progress.
     Checkpoint,
 }
 
@@ -51,7 +51,7 @@ pub enum Stall {
     /// The log waits for a checkpoint, a snapshot transfer or a backup, whose clone of the store
     /// would otherwise take too much memory.
     Clone,
-    /// The dirty values are at their limit, and a checkpoint is under way.
+    /// The dirty values are at their limit, and a checkpoint is in progress.
     Checkpoint,
     /// The compacted history is at its limit, and has yet to be written to undo files.
     Undo,

@@ -83,7 +83,7 @@ struct Search {
     wanted: Vec<NamedValue>,
     /// What it does not have.
     missing: Vec<NamedValue>,
-    /// When the request that is under way times out.
+    /// When the request that is in flight times out.
     timeout_at: Option<Instant>,
     /// Whether the leader has lacked a value and permitted a resync, or the node is alone.
     may_resync: bool,
