@@ -35,9 +35,15 @@ fn recorded_trace_can_be_replayed(page: &Page) {
     browser.wait_for(".cluster[data-source=none]", TIMEOUT);
 }
 
+/// The trace of the first seed that is small enough for the page.
 fn simulator_trace() -> String {
-    let mut bytes = Vec::new();
-    scenario::Scenario::from_seed(1).write_reports(&mut bytes).expect("writing to memory succeeds");
+    let trace_of = |seed| {
+        let mut bytes = Vec::new();
+        let scenario = scenario::Scenario::from_seed(seed);
+        scenario.write_reports(&mut bytes).expect("writing to memory succeeds");
+        bytes
+    };
+    let bytes = (1..).map(trace_of).find(|bytes| bytes.len() < 15 << 20).expect("seeds never end");
     String::from_utf8(bytes).expect("a trace is text")
 }
 
