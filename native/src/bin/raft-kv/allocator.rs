@@ -22,6 +22,7 @@ static ALLOCATOR: Counting = Counting;
 static HEAP_BYTES: AtomicIsize = AtomicIsize::new(0);
 
 thread_local! {
+    #[allow(clippy::missing_const_for_thread_local, reason = "it is not constant on Linux")]
     static UNREPORTED: Unreported = {
         // This precedes the first allocation, which the Rust runtime makes before `main`.
         #[cfg(target_os = "linux")]
