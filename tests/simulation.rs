@@ -44,7 +44,7 @@ const STORAGE_POINTS: [Point; 11] = [
     Point::CrashDuringReceivedChunk,
     Point::CrashDuringValueFiles,
     Point::CrashAfterCheckpointFile,
-    Point::UndoWriteInterrupted,
+    Point::UndoFileDeleted,
 ];
 
 #[test]
@@ -55,7 +55,7 @@ fn seeds_run_the_shipped_configuration() {
         replica.cluster_version() == CLUSTER_VERSION_MAX
             && store.memory_limit().is_some()
             && store.disk_limit().is_some()
-            && replica.undo_history().is_some()
+            && replica.undo_settings().is_some()
     };
     let becomes_shipped = |seed: &u64| {
         let mut sim = Sim::new(Options::swarm(*seed));

@@ -48,10 +48,10 @@ fn the_api_imports_none_of_the_code_that_executes_it() {
 }
 
 #[test]
-fn values_know_nothing_of_keys_and_revisions() {
+fn values_know_nothing_of_keys_and_versions() {
     assert_core_imports("values", &["api", "store", "replica", "request", "wire", "wal"]);
     let named = code_lines("core/src/values", |line| {
-        words(line).any(|word| ["Key", "Revision", "Version"].contains(&word))
+        words(line).any(|word| ["Key", "Version"].contains(&word))
     });
     assert_none(&named, "core::values knows only handles; the store maps versions to them");
 }
@@ -281,7 +281,7 @@ fn the_simulator_gives_the_core_every_kind_of_input_that_a_real_node_does() {
 /// The variants of the core's inputs and storage tasks that the code in `dir` names, such as
 /// `Input::Wake`.
 fn core_inputs_named_in(dir: &str) -> BTreeSet<String> {
-    let enums = ["Input", "StorageInput", "UndoInput", "Fetched", "StorageTask"];
+    let enums = ["Input", "StorageInput", "Fetched", "StorageTask"];
     let mut names = BTreeSet::new();
     for line in code_lines(dir, |line| line.contains("::")) {
         for path in line.split(|character| !is_in_word(character) && character != ':') {

@@ -41,6 +41,18 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// The field of /proc/PID/status for resident memory without mapped files.
 const HEAP_FIELD: &str = "RssAnon";
 
+/// The length of an idle key's value. It is just long enough to go into a value file.
+const IDLE_VALUE_BYTES: usize = 140;
+
+/// Stores `count` keys that are not among the objects, like the events of a quiet namespace.
+pub(crate) async fn store_idle_keys(cluster: &MeasuredCluster, count: usize) -> Result<(), String> {
+    let puts = (0..count).map(|number| {
+        let key = format!("/idle/events/namespace/deployment-7d9c5b6f-{number:08}");
+        calls::put(key.into(), format!("{number:IDLE_VALUE_BYTES$}").into())
+    });
+    calls::write_all(&cluster.channel(0), puts).await.map(drop)
+}
+
 /// Stores `count` objects in a cluster of one node, makes twice as many updates, and restarts it.
 pub(crate) async fn run(
     cluster: &mut MeasuredCluster,

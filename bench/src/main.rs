@@ -56,6 +56,9 @@ struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     keys: u64,
+    /// Number of small keys that the fixed work stores first, and never changes
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    idle_keys: usize,
     /// Value size in bytes, except in the mix, the fixed work and the growth table
     #[arg(long, value_name = "N", default_value_t = 256)]
     value_bytes: usize,

@@ -132,6 +132,7 @@ impl Scenario {
                     mix::run(&cluster, values, keys as usize, 4 * duration).await?
                 }
                 Self::FixedWork { values } => {
+                    fixed_work::store_idle_keys(&cluster, arguments.idle_keys).await?;
                     fixed_work::run(&mut cluster, values, keys as usize / 2).await?
                 }
                 Self::Growth { keys } => growth::run(&cluster, keys, 2 * duration).await?,

@@ -37,6 +37,7 @@ mod following;
 mod incarnation;
 pub(crate) mod interface;
 mod invariants;
+mod quiet;
 pub(crate) mod readiness;
 pub(crate) mod reads;
 pub(crate) mod replication;
@@ -89,6 +90,7 @@ pub struct Raft {
     incarnations: Incarnations,
     /// When a leader of any term was last heard from. Initially the node's start time.
     leader_heard_at: Instant,
+    quiet: quiet::Quiet,
     /// Whether this node has followed a leader since it started.
     has_followed: bool,
     /// Whether the state machine is still being loaded from the snapshot on disk.
@@ -205,6 +207,7 @@ impl Raft {
             disk: Disk::default(),
             incarnations: Incarnations::default(),
             leader_heard_at: now,
+            quiet: quiet::Quiet::default(),
             has_followed: false,
             is_diverged: false,
             held_at: None,
@@ -320,6 +323,9 @@ impl Raft {
         if self.inspect().is_superseded() || self.is_from_straggler(&message) {
             return;
         }
+        if Self::has_impossible_terms(&message) {
+            return;
+        }
         let is_foreign = self.is_foreign(message.cluster_incarnation);
         if is_foreign && message.body.is_from_leader() && self.ignore_foreign_leader(from, &message)
         {
@@ -351,6 +357,19 @@ impl Raft {
         };
         let too_far = |theirs: u64, ours: u64| theirs.saturating_sub(ours) > JUMP_MAX;
         too_far(message.term.0, term) || too_far(body_term, term) || too_far(body_index, last)
+    }
+
+    /// Whether the terms in the message cannot be those of its sender's log. A node that stored
+    /// them would refuse to restart.
+    fn has_impossible_terms(message: &Message) -> bool {
+        match &message.body {
+            Body::AppendEntries { prev, entries, .. } => {
+                let terms = entries.iter().map(|entry| entry.term);
+                ![prev.term].into_iter().chain(terms).chain([message.term]).is_sorted()
+            }
+            Body::InstallSnapshot { meta, .. } => meta.last.term > message.term,
+            _ => false,
+        }
     }
 
     /// Moves `JUMP_MAX` terms towards a leader that is further ahead than that. A faulty message

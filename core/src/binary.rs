@@ -3,8 +3,8 @@
 use crate::bytes::Bytes;
 use postcard::de_flavors::{self, Slice};
 use postcard::ser_flavors::Flavor;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// Encodes `value` after `prefix`. Measures the value first, so that the buffer is allocated once
 /// and has no spare capacity.
@@ -30,6 +30,11 @@ pub(crate) fn encode_shared(value: &impl Serialize) -> Bytes {
 /// The encoded size of `value` in bytes.
 pub(crate) fn length(value: &impl Serialize) -> usize {
     postcard::experimental::serialized_size(value).expect("encoding is infallible")
+}
+
+/// Decodes the value at the start of `bytes`, and returns it with the bytes that follow.
+pub(crate) fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, &'a [u8])> {
+    postcard::take_from_bytes(bytes).ok()
 }
 
 /// Decodes exactly one value, of which at most `structure_bytes_max` are outside its strings and

@@ -1,40 +1,36 @@
-//! Immutable files that consist of compressed, checksummed blocks.
+//! The checksummed blocks of which value files and journal files consist.
 //!
-//! A block is only LZ4 data. Its length and its checksum are in the `Block` that refers to it,
-//! which is stored in a later block or in the file's *trailer*. A stale or misdirected sector
-//! therefore fails a checksum too, as in ZFS, and blocks can be copied into another file unchanged.
-//! The trailer's checksum has a salt, so a file of another data directory is not accepted.
+//! A block is only data: compressed with LZ4 if that is worth it, and otherwise raw. Its length and
+//! its checksum are in the `Block` that refers to it, which is stored in a later block or in the
+//! checkpoint's manifest. A stale or misdirected sector therefore fails a checksum too, as in ZFS,
+//! and so does a file of another data directory.
 //!
 //! All compression happens here. The driver cannot see it in the bytes of its files, so it is told
 //! how much there was, and `cargo xtask costs` counts that.
 
-use crate::binary;
 use crate::bytes::Bytes;
 use crate::checksum::crc32;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// The length of a trailer: the magic number, a summary padded with zeros, and a checksum.
-const TRAILER_BYTES: usize = 128;
-
 /// LZ4 cannot compress by more than this factor.
 const RATIO_MAX: u64 = 256;
 
-/// How many bytes are copied from one file to another at a time.
-const COPY_BYTES: u64 = 256 << 10;
+/// Compression is worth it if it saves more than this fraction of a block.
+const SAVING_DIVISOR: usize = 8;
 
 /// A file that no longer changes. Reading may block, so it never happens on a node's main loop.
 pub trait ReadAt {
     /// The length of the file in bytes.
     fn length(&self) -> u64;
 
-    /// Reads exactly `bytes` from `offset` on.
+    /// Fills `buffer` with the bytes from `offset` on.
     ///
     /// # Errors
     ///
     /// The file is too short or unreadable.
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt>;
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt>;
 
     /// Makes the next read of these bytes come from the device, if the system has a copy of them.
     fn uncache(&self, _range: Range<u64>) {}
@@ -48,9 +44,10 @@ impl ReadAt for Bytes {
         self.len() as u64
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
         let rest = usize::try_from(offset).ok().and_then(|offset| self.get(offset..));
-        rest.and_then(|rest| rest.get(..bytes)).map(<[u8]>::to_vec).ok_or(Corrupt)
+        buffer.copy_from_slice(rest.and_then(|rest| rest.get(..buffer.len())).ok_or(Corrupt)?);
+        Ok(())
     }
 }
 
@@ -68,122 +65,112 @@ pub type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), NoSpace>;
 /// The place and the checksum of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Block {
-    pub(crate) offset: u64,
+    offset: u64,
+    /// The length in the file. It equals `raw_bytes` exactly if the block is not compressed.
     bytes: u32,
     raw_bytes: u32,
-    /// The CRC-32 of the compressed bytes.
+    /// The CRC-32 of the bytes in the file.
     checksum: u32,
 }
 
 impl Block {
-    /// The same block in a copy that starts `bytes` later.
-    pub(crate) fn shifted(self, bytes: u64) -> Self {
-        Self { offset: self.offset.saturating_add(bytes), ..self }
-    }
-
-    /// Reads, verifies and decompresses the block.
-    pub(crate) fn read(self, file: &dyn ReadAt) -> Result<Vec<u8>, Corrupt> {
-        let stored = self.verify(file)?;
-        file.on_decompressed(self.raw_bytes.into());
-        lz4_flex::block::decompress(&stored, self.raw_bytes as usize).map_err(|_| Corrupt)
-    }
-
-    /// Reads and verifies the compressed bytes.
-    pub(crate) fn verify(self, file: &dyn ReadAt) -> Result<Vec<u8>, Corrupt> {
-        let (bytes, raw_bytes) = (u64::from(self.bytes), u64::from(self.raw_bytes));
-        if self.offset.saturating_add(bytes) > file.length() || raw_bytes > bytes * RATIO_MAX {
-            return Err(Corrupt);
+    /// Reads, verifies and decompresses the block, and leaves it in `content`. A caller that reads
+    /// many blocks passes the same two buffers each time, which saves allocating and zeroing them.
+    pub(crate) fn read(
+        self,
+        file: &dyn ReadAt,
+        content: &mut Vec<u8>,
+        compressed: &mut Vec<u8>,
+    ) -> Result<(), Corrupt> {
+        if self.bytes == self.raw_bytes {
+            return self.read_stored(file, content);
         }
-        let stored = file.read(self.offset, self.bytes as usize)?;
-        if crc32(0, &stored) == self.checksum { Ok(stored) } else { Err(Corrupt) }
+        self.read_stored(file, compressed)?;
+        file.on_decompressed(self.raw_bytes.into());
+        content.resize(self.raw_bytes as usize, 0);
+        match lz4_flex::block::decompress_into(compressed, content) {
+            Ok(length) if length == content.len() => Ok(()),
+            _ => Err(Corrupt),
+        }
     }
 
     /// Reads a block that holds one encoded value.
     pub(crate) fn decode<T: DeserializeOwned>(self, file: &dyn ReadAt) -> Result<T, Corrupt> {
-        postcard::from_bytes(&self.read(file)?).map_err(|_| Corrupt)
+        let mut content = Vec::new();
+        self.read(file, &mut content, &mut Vec::new())?;
+        postcard::from_bytes(&content).map_err(|_| Corrupt)
+    }
+
+    fn read_stored(self, file: &dyn ReadAt, buffer: &mut Vec<u8>) -> Result<(), Corrupt> {
+        let bytes = u64::from(self.bytes);
+        let is_possible = self.offset.saturating_add(bytes) <= file.length()
+            && u64::from(self.raw_bytes) <= bytes * RATIO_MAX;
+        if !is_possible {
+            return Err(Corrupt);
+        }
+        buffer.resize(self.bytes as usize, 0);
+        file.read(self.offset, buffer)?;
+        if crc32(0, buffer) == self.checksum { Ok(()) } else { Err(Corrupt) }
     }
 }
 
-/// Writes the blocks of a file, and then its trailer.
+/// Writes the blocks of a file.
 pub(crate) struct BlockWriter<'a> {
     sink: Sink<'a>,
-    length: u64,
-    length_max: u64,
-    compressed_bytes: u64,
+    /// The output of the compressor.
+    buffer: Vec<u8>,
+    pub(crate) totals: Totals,
+}
+
+/// What a [`BlockWriter`] has done so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    /// The length of the file in bytes.
+    pub(crate) length: u64,
+    /// The CRC-32 of the whole file.
+    pub(crate) checksum: u32,
+    /// How many bytes have been passed to the compressor.
+    pub(crate) compressed_bytes: u64,
 }
 
 impl<'a> BlockWriter<'a> {
-    /// Starts a file that may have up to `length_max` bytes.
-    pub(crate) fn new(sink: Sink<'a>, length_max: u64) -> Self {
-        Self { sink, length: 0, length_max, compressed_bytes: 0 }
+    pub(crate) fn new(sink: Sink<'a>) -> Self {
+        Self { sink, buffer: Vec::new(), totals: Totals::default() }
     }
 
-    /// The bytes so far.
-    pub(crate) fn length(&self) -> u64 {
-        self.length
-    }
-
-    /// How many bytes have been passed to the compressor. The owner reports that to its directory.
-    pub(crate) fn compressed_bytes(&self) -> u64 {
-        self.compressed_bytes
-    }
-
-    fn append(&mut self, bytes: &[u8]) -> Result<(), NoSpace> {
-        self.length += bytes.len() as u64;
-        if self.length > self.length_max { Err(NoSpace) } else { (self.sink)(bytes) }
-    }
-
-    /// Compresses `raw` into the next block.
+    /// Writes `raw` as the next block, and compresses it if that is worth it.
     pub(crate) fn write(&mut self, raw: &[u8]) -> Result<Block, NoSpace> {
-        let (offset, stored) = (self.length, lz4_flex::block::compress(raw));
-        self.compressed_bytes += raw.len() as u64;
-        let length = |bytes: &[u8]| u32::try_from(bytes.len()).map_err(|_| NoSpace);
-        let (bytes, raw_bytes) = (length(&stored)?, length(raw)?);
-        self.append(&stored)?;
-        Ok(Block { offset, bytes, raw_bytes, checksum: crc32(0, &stored) })
+        self.write_compressed(raw)?.map_or_else(|| self.write_raw(raw), Ok)
     }
 
-    /// Copies the first `length` bytes of `file` without verifying them. If they cannot be read,
-    /// the part that was copied stays in the new file unused.
-    pub(crate) fn copy(
-        &mut self,
-        file: &dyn ReadAt,
-        length: u64,
-    ) -> Result<Result<(), Corrupt>, NoSpace> {
-        for offset in (0..length).step_by(COPY_BYTES as usize) {
-            match file.read(offset, COPY_BYTES.min(length - offset) as usize) {
-                Ok(bytes) => self.append(&bytes)?,
-                Err(corrupt) => return Ok(Err(corrupt)),
-            }
-        }
-        Ok(Ok(()))
+    /// Compresses `raw` into the next block. Writes nothing if that would not be worth it.
+    pub(crate) fn write_compressed(&mut self, raw: &[u8]) -> Result<Option<Block>, NoSpace> {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        let bytes_max = lz4_flex::block::get_maximum_output_size(raw.len());
+        buffer.resize(buffer.len().max(bytes_max), 0);
+        let length = lz4_flex::block::compress_into(raw, &mut buffer).expect("the buffer has room");
+        self.totals.compressed_bytes += raw.len() as u64;
+        let is_worth_it = length < raw.len() - raw.len() / SAVING_DIVISOR;
+        let block = is_worth_it.then(|| self.append(&buffer[..length], raw.len()));
+        self.buffer = buffer;
+        block.transpose()
     }
 
-    /// Ends the file with a trailer that holds `summary`, and returns the file's length.
-    pub(crate) fn finish(
-        mut self,
-        magic: &[u8; 8],
-        salt: u32,
-        summary: &impl Serialize,
-    ) -> Result<u64, NoSpace> {
-        let mut trailer = binary::encode(magic, summary);
-        assert!(trailer.len() <= TRAILER_BYTES - 4, "a summary fits into a trailer");
-        trailer.resize(TRAILER_BYTES - 4, 0);
-        trailer.extend(crc32(salt, &trailer).to_le_bytes());
-        self.append(&trailer).map(|()| self.length)
+    /// Writes `raw` as the next block, without trying to compress it.
+    pub(crate) fn write_raw(&mut self, raw: &[u8]) -> Result<Block, NoSpace> {
+        self.append(raw, raw.len())
     }
-}
 
-/// Reads the summary that [`BlockWriter::finish`] has written with this `magic` and `salt`.
-pub(crate) fn read_summary<T: DeserializeOwned>(
-    file: &dyn ReadAt,
-    magic: &[u8; 8],
-    salt: u32,
-) -> Result<T, Corrupt> {
-    let offset = file.length().checked_sub(TRAILER_BYTES as u64).ok_or(Corrupt)?;
-    let trailer = file.read(offset, TRAILER_BYTES)?;
-    let (content, checksum) = trailer.split_last_chunk().ok_or(Corrupt)?;
-    let is_intact = crc32(salt, content) == u32::from_le_bytes(*checksum);
-    let summary = content.strip_prefix(magic).filter(|_| is_intact).ok_or(Corrupt)?;
-    postcard::from_bytes(summary).map_err(|_| Corrupt)
+    fn append(&mut self, stored: &[u8], raw_bytes: usize) -> Result<Block, NoSpace> {
+        let block = Block {
+            offset: self.totals.length,
+            bytes: u32::try_from(stored.len()).map_err(|_| NoSpace)?,
+            raw_bytes: u32::try_from(raw_bytes).map_err(|_| NoSpace)?,
+            checksum: crc32(0, stored),
+        };
+        (self.sink)(stored)?;
+        self.totals.length += stored.len() as u64;
+        self.totals.checksum = crc32(self.totals.checksum, stored);
+        Ok(block)
+    }
 }

@@ -234,8 +234,7 @@ pub struct Limits {
     /// not starve heartbeats.
     pub apply_entries_max: usize,
     /// A snapshot is taken after this many bytes of entries have been applied since the last one.
-    /// If the last checkpoint is several times this size without its large values, only one in
-    /// that many snapshots becomes a checkpoint, but at least one for each half of the capacity.
+    /// It becomes a checkpoint, unless the previous one is still being written.
     pub snapshot_log_bytes: usize,
     /// A snapshot is also taken after this many entries have been applied since the last one.
     pub snapshot_log_entries: u64,
@@ -276,6 +275,10 @@ pub struct Limits {
     pub scrub_pause_min: Duration,
     /// The pause before a checkpoint is repeated that has failed on a full disk.
     pub checkpoint_retry_pause: Duration,
+    /// The longest that a checkpoint is put off which would free a little memory or space.
+    pub checkpoint_delay_max: Duration,
+    /// A page of the undo history ends once this many blocks were read for it, even if it is empty.
+    pub scanned_blocks_max: usize,
     /// How values are divided between memory and files.
     pub values: ValueLimits,
 }
@@ -356,6 +359,8 @@ impl Default for Limits {
             paced_bytes_min: 2 << 20,
             scrub_pause_min: Duration::from_secs(60),
             checkpoint_retry_pause: Duration::from_secs(10),
+            checkpoint_delay_max: Duration::from_secs(60),
+            scanned_blocks_max: 1_024,
             values: ValueLimits::default(),
         }
     }
@@ -376,11 +381,14 @@ pub struct ValueLimits {
     /// leader holds back puts, and at the limit a node applies no entry until the checkpoint has
     /// ended.
     pub dirty_bytes_max: u64,
-    /// A block ends once its values have this many bytes. Larger blocks compress better, and make
-    /// reading one value slower.
+    /// A block of a value file or of the journal ends once it has this many bytes. Larger blocks
+    /// compress better, and make reading one value slower.
     pub block_bytes: usize,
     /// A file ends once its values have this many bytes.
     pub file_bytes: u64,
+    /// Rewriting files needs a walk over all keys, so it waits until it frees this many bytes for
+    /// each of them.
+    pub collected_bytes_per_key: u64,
 }
 
 impl Default for ValueLimits {
@@ -391,6 +399,7 @@ impl Default for ValueLimits {
             dirty_bytes_max: 256 << 20,
             block_bytes: 32 << 10,
             file_bytes: 32 << 20,
+            collected_bytes_per_key: 256,
         }
     }
 }

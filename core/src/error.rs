@@ -152,6 +152,12 @@ pub enum Error {
     /// The node cannot read a value from its disk. The request was not executed, and another node
     /// may have an intact copy.
     CorruptValue,
+    /// The node's undo history has lost a value of one change. Its other changes can be read, and
+    /// another node may have this one too.
+    LostChange {
+        /// The revision of the change.
+        revision: Revision,
+    },
 }
 
 impl From<AuthError> for Error {
@@ -231,6 +237,7 @@ impl Error {
             Self::Unavailable => "unavailable",
             Self::Alarm { .. } => "alarm",
             Self::CorruptValue => "corrupt_value",
+            Self::LostChange { .. } => "lost_change",
         }
     }
 
@@ -246,6 +253,7 @@ impl Error {
                 | Self::Diverged
                 | Self::Unavailable
                 | Self::CorruptValue
+                | Self::LostChange { .. }
         )
     }
 
@@ -342,6 +350,11 @@ impl fmt::Display for Error {
                 f,
                 "this node is behind the cluster, cut off from its leader or removed; use another \
                  node, and run raft-cli doctor"
+            ),
+            Self::LostChange { revision } => write!(
+                f,
+                "a value of the change at revision {revision} is corrupt in this node's undo \
+                 history; use another node, or ask for other keys or revisions"
             ),
             Self::CorruptValue => write!(
                 f,

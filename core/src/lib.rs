@@ -77,8 +77,7 @@
 //!    on any thread. Give each request its [`Flow`](fair::Flow), and reserve its memory first.
 //! 8. Act on the node's [`availability`](replica::Replica::availability).
 //! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
-//! 10. For an [undo history](store::undo), step `UndoInput::Opened` first, and execute the `undo`
-//!     tasks in order.
+//! 10. For an [undo history](store::journal::undo), step `StorageInput::Undo` before anything else.
 //! 11. Run the [`fetches`](replica::Fetch) off the main loop. They read old entries and snapshots
 //!     for followers and archivers. Keep old segments of the log as
 //!     [`log_retention`](replica::Replica::log_retention) asks, and report where the log starts.
@@ -107,6 +106,7 @@ pub mod collections;
 pub mod config;
 pub mod error;
 pub mod fair;
+pub mod files;
 pub mod health;
 pub mod id;
 pub mod link;

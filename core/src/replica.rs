@@ -80,12 +80,11 @@ use crate::replica::quota::Quotas;
 use crate::replica::snapshots::Snapshots;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
-use crate::replica::storage::{CloneHolder, Storage, StorageInput, StorageTask, UndoInput};
+use crate::replica::storage::{CloneHolder, Storage, StorageInput, StorageTask};
 use crate::replica::ticks::Ticks;
 use crate::replica::version::Versions;
 use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
-use crate::store::undo::UndoTask;
 use crate::store::watch::Watchers;
 use crate::store::{Accounts, Store, Unlimited};
 use crate::time::{Instant, UnixTime};
@@ -196,20 +195,13 @@ pub enum Input {
     /// What this node needs to turn authentication on. The driver reports it before a client's
     /// request whenever the replica [needs a key](Replica::needs_token_key).
     Login(LoginSetup),
-    /// A report about the disk, or the result of a task from [`Effects::storage`] or
-    /// [`Effects::undo`].
+    /// A report about the disk, or the result of a task from [`Effects::storage`].
     Storage(StorageInput),
 }
 
 impl From<StorageInput> for Input {
     fn from(input: StorageInput) -> Self {
         Self::Storage(input)
-    }
-}
-
-impl From<UndoInput> for Input {
-    fn from(input: UndoInput) -> Self {
-        Self::Storage(StorageInput::Undo(input))
     }
 }
 
@@ -235,8 +227,6 @@ pub struct Effects {
     pub jobs: Vec<Job>,
     /// Work on the checkpoints and the segments. The driver executes it before `write`.
     pub storage: Vec<StorageTask>,
-    /// Work on the undo files, which the driver executes in order, beside all other work.
-    pub undo: Vec<UndoTask>,
     /// Work on the disk for followers and archivers that lag behind.
     pub fetches: Vec<Fetch>,
     /// Events for logs, traces and visualization.
@@ -309,6 +299,7 @@ impl Replica {
                 store,
                 delivered,
                 applied,
+                command_applied_at: now,
                 applying: None,
                 restored_commit,
             },
@@ -387,12 +378,7 @@ impl Replica {
                 self.on_watch_request(stream, flow, caller, request);
             }
             Input::JobDone(result) => self.on_job_done(result),
-            Input::SnapshotLoaded(snapshot) => {
-                self.load_snapshot(*snapshot);
-                if !self.state.raft.inspect().is_loading() {
-                    self.storage.undo.on_applied(&self.state);
-                }
-            }
+            Input::SnapshotLoaded(snapshot) => self.load_snapshot(*snapshot),
             Input::Fetched(fetched) => self.on_fetched(fetched),
             Input::WallClock(time) => self.wall_clock = time,
             Input::Capacity(node, incarnation, bytes) => {
@@ -501,7 +487,7 @@ impl Replica {
     }
 
     fn take_effects(&mut self) -> Effects {
-        self.storage.take_tasks(&mut self.effects.storage, &mut self.effects.undo);
+        self.storage.take_tasks(&mut self.effects.storage);
         std::mem::take(&mut self.effects)
     }
 
@@ -571,6 +557,7 @@ impl Replica {
                 self.hint(Hint::Profile(from, incarnation, profile));
             }
             PeerBody::Repair(message) => self.on_repair_message(from, message),
+            PeerBody::RequestTick => self.ticks.on_request(),
             PeerBody::Quota(message) => self.quotas.on_message(&self.state, from, message),
             PeerBody::StateCheck(message) => self.check_state(|checks, state, actions| {
                 checks.on_message(state, from, incarnation, message, actions);
@@ -624,14 +611,8 @@ impl Replica {
         let mut snapshot = None;
         let mut installed = None;
         match (kind, &self.snapshots.latest) {
-            (Some(SnapshotWrite::Taken(_)), Some(latest))
-                if self.storage.begin_checkpoint(&self.state, latest) =>
-            {
-                // The retry of an older checkpoint may have been committed since this one was
-                // taken.
-                let mut latest = latest.clone();
-                latest.store.values_mut().adopt_files(self.state.store.values().files().clone());
-                snapshot = Some(Box::new(latest));
+            (Some(SnapshotWrite::Taken(_)), Some(latest)) if self.storage.begin_checkpoint() => {
+                snapshot = Some(Box::new(latest.clone()));
             }
             (Some(SnapshotWrite::Received(meta)), _) => installed = Some(Box::new(meta)),
             _ => {}

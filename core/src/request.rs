@@ -20,10 +20,10 @@ use crate::error::{Error, Limit};
 use crate::fair::Purpose;
 use crate::id::{Incarnation, Index, NodeId, Revision, Term};
 use crate::raft::{Change, ChangePreview, Configuration, DiskHealth, Member, NotReady, RoleName};
-use crate::store::undo::UndoSource;
 use crate::store::{ReadError, Store, WorkBudget};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -314,7 +314,7 @@ pub struct StoreStatus {
     /// The time of that revision, or 0 if it is unknown.
     #[serde(default)]
     pub oldest_time: UnixTime,
-    /// The total length of this node's undo files in bytes.
+    /// The approximate disk space of this node's undo history in bytes.
     #[serde(default)]
     pub undo_bytes: u64,
     /// This node's large values.
@@ -531,25 +531,22 @@ impl Store {
     /// # Errors
     ///
     /// [`Error::LeaseNotFound`], [`Error::Compacted`], [`Error::FutureRevision`], [`Error::Auth`]
-    /// for an unknown user or role, [`Error::TooLarge`] for a list of too many leases, or
-    /// [`ReadError::OverBudget`].
+    /// for an unknown user or role, [`Error::TooLarge`] for a list of too many leases,
+    /// [`ReadError::OverBudget`], or one that names a corrupt file.
     pub fn read(
         &self,
         read: &Read,
         limits: &Limits,
         budget: &mut WorkBudget,
     ) -> Result<Reply, ReadError> {
-        self.read_with(UndoSource::default(), read, limits, budget)
+        self.read_when_idle(Duration::ZERO, read, limits, budget)
     }
 
-    /// Like [`Store::read`], but a read of the past continues into the `undo` history.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Store::read`], or [`ReadError::CorruptUndo`].
-    pub fn read_with(
+    /// Like [`Store::read`], on a node that has applied no command for the time `idle`. The leases
+    /// then have that much less left.
+    pub(crate) fn read_when_idle(
         &self,
-        undo: UndoSource<'_>,
+        idle: Duration,
         read: &Read,
         limits: &Limits,
         budget: &mut WorkBudget,
@@ -558,21 +555,19 @@ impl Store {
             Read::Range(range) => Reply::Range(self.read_range(range, budget)?),
             Read::Txn(txn) => Reply::Txn(self.read_txn(txn, budget)?),
             Read::History { key, before } => {
-                Reply::History(self.history(undo, key, *before, limits, budget)?)
+                Reply::History(self.history(key, *before, limits, budget)?)
             }
-            Read::Lease { id, keys } => Reply::Lease(self.lease_info(*id, *keys, budget)?),
+            Read::Lease { id, keys } => Reply::Lease(self.lease_info(*id, *keys, idle, budget)?),
             Read::Leases => Reply::Leases(self.lease_list(limits, budget)?),
             Read::LeasePage { owner, after } => {
-                Reply::LeasePage(self.lease_page(owner, *after, limits, budget)?)
+                Reply::LeasePage(self.lease_page(owner, *after, idle, limits, budget)?)
             }
             Read::LeaseUsage => Reply::LeaseUsage(self.lease_usage(limits, budget)?),
             Read::Hash { revision } => {
                 Reply::Hash(self.checksum(revision.unwrap_or(self.revision()), budget)?)
             }
             Read::Auth(query) => Reply::Auth(self.auth().query(query).map_err(Error::from)?),
-            Read::Changes(query) => {
-                Reply::Changes(Box::new(self.changes(undo, query, limits, budget)?))
-            }
+            Read::Changes(query) => Reply::Changes(Box::new(self.changes(query, limits, budget)?)),
             Read::Usage { prefix, since } => {
                 Reply::Usage(Box::new(self.usage(prefix, *since, limits, budget)?))
             }

@@ -13,7 +13,7 @@
 //! | `version`, `mvcc` | A version of a key; the index, the history and its compaction |
 //! | `history` | How much history is kept |
 //! | `stamp`, `changes` | Who made each revision and when; what has changed since a moment |
-//! | [`undo`] | Compacted history in files, which are local to a node |
+//! | [`journal`] | The keys and their history in a node's own files; the undo history |
 //! | [`watch`] | Streams of changes, which are local to a node and not replicated |
 //! | [`lease`] | Leases, their owners and their clock |
 //! | `claims` | The claims with which locks mark their keys |
@@ -37,6 +37,7 @@ mod claims;
 mod digest;
 pub mod footprint;
 mod history;
+pub mod journal;
 pub mod lease;
 mod mvcc;
 mod page;
@@ -48,7 +49,6 @@ pub mod session;
 mod stamp;
 pub(crate) mod state;
 mod txn;
-pub mod undo;
 mod usage;
 pub(crate) mod version;
 pub mod watch;
@@ -62,6 +62,7 @@ use crate::config::Limits;
 use crate::id::{Incarnation, Index, Revision};
 use crate::store::auth::Auth;
 use crate::store::claims::Claims;
+use crate::store::journal::Journal;
 use crate::store::lease::Leases;
 use crate::store::mvcc::Mvcc;
 use crate::store::session::Sessions;
@@ -86,6 +87,8 @@ pub struct Store {
     mvcc: Mvcc,
     /// The bytes behind the handles in `mvcc`. Where they are is local to this node.
     values: Values,
+    /// The files that have the rest. They are local too.
+    journal: Journal,
     leases: Leases,
     claims: Claims,
     sessions: Sessions,
@@ -191,7 +194,11 @@ impl Store {
     /// Frees compacted changes for about `work_max` units of [work](WorkBudget), but none that a
     /// read at `pinned` or later needs.
     pub fn collect_garbage(&mut self, pinned: Revision, work_max: usize) {
+        let floor = self.mvcc.floor();
         self.mvcc.collect_garbage(pinned, work_max.max(1), |handle| self.values.release(handle));
+        if self.mvcc.floor() > floor {
+            self.drop_unneeded_files();
+        }
     }
 
     /// Does a bounded part of the work that lets the allocator free sparsely used pages. Returns
@@ -210,6 +217,11 @@ impl Store {
     pub(crate) fn must_defragment(&self) -> bool {
         let excess = self.mvcc.hole_bytes().saturating_sub(self.footprint().unused_bytes());
         self.memory_limit().is_some_and(|capacity| excess > capacity / HOLES_DIVISOR * 3 / 2)
+    }
+
+    /// How long a leader may go without a [tick](crate::api::Write::Tick).
+    pub fn tick_interval(&self) -> Duration {
+        self.leases.tick_interval()
     }
 
     /// When a [tick](crate::api::Write::Tick) can end the next lease, or `None` if there are no

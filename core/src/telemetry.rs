@@ -133,6 +133,7 @@ impl SentMessage {
             | PeerBody::Inquire { .. }
             | PeerBody::Withdraw { .. }
             | PeerBody::Subscribe
+            | PeerBody::RequestTick
             | PeerBody::Profile(_)
             | PeerBody::Quota(_) => MessageKind::Forwarded,
             PeerBody::StateCheck(_) | PeerBody::Repair(_) => return None,

@@ -3,7 +3,7 @@
 //! Keys and the metadata of their versions are always in memory, as in etcd. Values are most of the
 //! bytes, and few of them are read often. A version therefore holds only a *handle* to a value of
 //! more than 128 bytes: its number, its length and its checksum. This module maps handles to bytes,
-//! as the value log does in WiscKey (FAST 2016). It knows nothing of keys or revisions.
+//! as the value log does in WiscKey (FAST 2016). It knows nothing of keys.
 //!
 //! # The states of a value
 //!
@@ -11,35 +11,37 @@
 //! 2. A checkpoint *flushes* the dirty values to new files. They then stay in the cache until that
 //!    needs the room.
 //! 3. An evicted value is *cold*. Reading it blocks, so that never happens on a node's main loop.
-//! 4. A value is *dead* once no version refers to it. The store then releases it from the cache.
-//! 5. A later flush *collects* it: it drops a file that has only dead values, and rewrites the live
-//!    values of one that is mostly dead.
+//! 4. A value *dies* at the revision that replaces its last version. The history still needs it,
+//!    and after a compaction the undo history does. It stays where it is meanwhile.
+//! 5. Once the *horizon* has reached that revision, nothing needs the value any more. A file that
+//!    has only such values is dropped. A checkpoint *rewrites* one that has few others.
 //!
 //! The numbers and the files are local to a node, and neither they nor the content of the cache
 //! ever change a result.
 //!
 //! # Files
 //!
-//! A file is immutable. It has the live values of one range of numbers, in ascending order, and the
-//! ranges of two files never overlap. Small values share a block, so that they compress well:
+//! A file is immutable. It has the values of one range of numbers, in ascending order, and the
+//! ranges of two files never overlap. Values share a block so that they compress well. Those that
+//! do not compress anyway are stored raw, in small blocks:
 //!
 //! ```text
-//!   the checkpoint's manifest        values-0000000000000007.val
-//!  +-------------------------+      +------------------------------------+
-//!  | file 4: from value 0    |   .->| block 0: values 120, 121, 125      |
-//!  | file 7: from value 120 -+-. |  +------------------------------------+
-//!  | file 9: from value 410  | | |  | block 1: value 126                 |
-//!  +-------------------------+ | |  +------------------------------------+
-//!                              | |  | ...                                |
-//!                              | |  +------------------------------------+
-//!                              | '--+ table: the first value, the place  |
-//!                              '--->| and the checksum of each block     |
-//!                                   +------------------------------------+
+//!   the checkpoint's manifest           values-0000000000000007.val
+//!  +-------------------------+         +------------------------------------+
+//!  | file 4: from value 0    |     .-->| block: values 120, 121, 125        |
+//!  | file 7: from value 120 -+-.   |   | block: value 126                   |
+//!  | file 9: from value 410  | |   |   | ...                                |
+//!  +-------------------------+ |   '---+ page: the first value, the place   |
+//!                              |   .-->| and the checksum of 32 blocks      |
+//!                              |   |   | ...                                |
+//!                              |   '---+ table: the same for each page      |
+//!                              '------>|                                    |
+//!                                      +------------------------------------+
 //! ```
 //!
 //! The manifest and the tables are in memory. To read value 121, two binary searches find file 7
-//! and then block 0, which is one read from the disk. Each arrow carries the checksum of what it
-//! points to, so a file of another node or of another time counts as corrupt too.
+//! and its first page, which leads to the block. Each arrow carries the checksum of what it points
+//! to, so a file of another node or of another time counts as corrupt too.
 //!
 //! A handle does not name a file, so a rewrite moves a value without changing any version. A
 //! collector that has to update the index can race with a delete, and revive the key (Badger
@@ -53,36 +55,35 @@
 //!
 //! # What this module leaves to others
 //!
-//! It does not count references: the store [lists](LiveValues) the live values for each flush. It
-//! decides neither when a flush is due, nor how much space it may take, nor whom to ask for a lost
-//! value. That is the business of the replica's [storage](crate::replica::storage).
+//! The store tells it which values have died, where the horizon is, and which values a rewrite must
+//! keep. When a checkpoint is due, how much space it may take, and whom to ask for a lost value is
+//! the business of the replica's [storage](crate::replica::storage).
 
 mod cache;
 mod collection;
-mod directory;
 mod file;
 mod file_set;
 mod repair;
+mod usage;
 mod value;
 
 pub(crate) use collection::Collection;
-pub use directory::{MemoryValues, SharedFile, ValueDirectory};
 pub use file::CorruptFile;
 pub(crate) use file::ValueReader;
 pub use file_set::FileSet;
-pub(crate) use file_set::{Manifest, Scrub, ScrubPosition};
-pub use value::LiveValues;
-pub(crate) use value::{Handle, Value, ValueId, encoding};
+pub(crate) use file_set::Manifest;
+pub(crate) use value::{Handle, Reference, Value, ValueId, encoding};
 
 use crate::blocks::NoSpace;
 use crate::bytes::Bytes;
 use crate::checksum::crc32;
 use crate::config::ValueLimits;
-use crate::id::Index;
+use crate::files::Directory;
+use crate::id::{Index, Revision};
 use cache::Cache;
 use file::{ValueFile, WriteError};
 use repair::Repairs;
-use value::total_bytes;
+use std::collections::BTreeSet;
 
 /// The large values of a store: its cache, its files, and the copies that repair those.
 #[derive(Clone, Debug, Default)]
@@ -107,6 +108,10 @@ impl Values {
         self.limits = limits;
     }
 
+    pub(crate) fn limits(&self) -> &ValueLimits {
+        &self.limits
+    }
+
     /// Takes the bytes of a new value and returns a handle to them, unless it is small.
     pub(crate) fn intern(&mut self, value: Value) -> Value {
         match value {
@@ -121,7 +126,7 @@ impl Values {
         }
     }
 
-    /// Frees the memory of a value that has lost its last reference.
+    /// Frees the memory of a value that no version refers to any more.
     pub(crate) fn release(&mut self, handle: Handle) {
         self.cache.remove(handle.id);
     }
@@ -201,15 +206,21 @@ impl Values {
         &self.files
     }
 
-    /// Takes over the `files` of a flush of an earlier clone. The values in them can then be
-    /// evicted. Ignores files that are older than the present ones, or of another origin.
-    pub fn adopt_files(&mut self, files: FileSet) {
-        let is_newer = (self.files.until()..=self.next).contains(&files.until());
-        if files.origin() == self.files.origin() && is_newer {
-            self.cache.mark_clean_until(files.until());
-            self.repairs.retain_files(|number| files.contains(number));
+    /// Takes over the `files` of an earlier clone. The values in them can then be evicted. Ignores
+    /// files that are older than the present ones, or of another origin, and returns `false` then.
+    pub(crate) fn adopt_files(&mut self, files: FileSet) -> bool {
+        let is_adopted = files.origin() == self.files.origin()
+            && (self.files.until()..=self.next).contains(&files.until());
+        if is_adopted {
             self.files = files;
+            self.on_new_files();
         }
+        is_adopted
+    }
+
+    fn on_new_files(&mut self) {
+        self.cache.mark_clean_until(self.files.until());
+        self.repairs.retain_files(|number| self.files.contains(number));
     }
 
     /// Takes over what has happened to the files of `original` since this was cloned from it.
@@ -218,49 +229,13 @@ impl Values {
         self.adopt_files(original.files.clone());
     }
 
-    /// Writes the dirty values among the `live` ones to new files, and collects dead values from a
-    /// bounded number of old files. Blocks.
-    ///
-    /// # Errors
-    ///
-    /// A file cannot be written. Nothing has changed then, and the files so far are not used.
-    pub(crate) fn flush(
-        &mut self,
-        live: &LiveValues,
-        collection: Collection,
-        directory: &mut dyn ValueDirectory,
-    ) -> Result<(), NoSpace> {
-        let (clean, dirty) = self.files.split_off_dirty(&live.handles);
-        let mut files = self.write_dirty(dirty, directory)?;
-
-        let usages = collection::usages(self.files.list(), clean);
-        let rewrites =
-            collection::rewrites(&usages, &self.repairs, collection.purge, self.limits.file_bytes);
-        // Each rewritten byte frees at least one, so this keeps up with any rate of writes.
-        let usual_bytes = 2 * total_bytes(dirty).max(self.limits.file_bytes);
-        let mut outcome = collection::Outcome::default();
-        for rewrite in rewrites {
-            if !outcome.has_room_for(&rewrite, usual_bytes, collection) {
-                outcome.postpone_rest();
-                break;
-            }
-            match self.write(&rewrite.live, directory) {
-                Ok(written) => {
-                    files.extend(written);
-                    outcome.add(rewrite);
-                }
-                Err(WriteError::Corrupt(file)) => outcome.corruption = Some(file),
-                Err(WriteError::NoSpace) => return Err(NoSpace),
-            }
+    /// Drops the files whose values have all died up to `horizon`. The latest checkpoint needs
+    /// those that have died after `restart_horizon`. Visits each file, but neither reads nor writes
+    /// any.
+    pub(crate) fn advance_horizon(&mut self, horizon: Revision, restart_horizon: Revision) {
+        if self.files.advance(horizon, restart_horizon) {
+            self.on_new_files();
         }
-
-        let kept = usages.iter().filter(|usage| outcome.keeps(usage));
-        files.extend(kept.map(|usage| usage.file.clone()));
-        files.sort_by_key(|file| file.entry.first);
-        collection::mark_purged(&mut files, &live.handles, collection.purge);
-        let flushed = self.files.after_flush(files, self.next, collection.purge);
-        self.adopt_files(flushed.with_leftovers(outcome.is_postponed, outcome.corruption));
-        Ok(())
     }
 
     /// Moves the dirty values to files and empties the cache, if they take much memory. Blocks.
@@ -270,41 +245,14 @@ impl Values {
     /// # Errors
     ///
     /// A file cannot be written. The values then stay in memory.
-    pub fn spill(&mut self, directory: &mut dyn ValueDirectory) -> Result<(), NoSpace> {
+    pub fn spill(&mut self, directory: &mut dyn Directory) -> Result<(), NoSpace> {
         let bytes_max = (self.limits.dirty_bytes_max / 2).min(2 * self.limits.file_bytes);
         if self.dirty_bytes() > bytes_max {
-            // A dirty value is taken from the cache, so nothing looks at its checksum.
-            let handle = |(id, length)| Handle { id, length: length as u32, checksum: 0 };
-            let dirty: Vec<Handle> = self.cache.dirty_lengths().map(handle).collect();
-            let written = self.write_dirty(&dirty, directory)?;
-            self.adopt_files(self.files.after_spill(written, self.next));
+            self.flush(directory)?;
+            self.files.needs_flush = true;
             self.cache.shrink(0, usize::MAX);
         }
         Ok(())
-    }
-
-    fn write_dirty(
-        &self,
-        handles: &[Handle],
-        directory: &mut dyn ValueDirectory,
-    ) -> Result<Vec<ValueFile>, NoSpace> {
-        self.write(handles, directory).map_err(|error| match error {
-            WriteError::NoSpace => NoSpace,
-            WriteError::Corrupt(_) => unreachable!("a dirty value is in memory"),
-        })
-    }
-
-    /// Writes the values of `handles`, which ascend, to as many files as they need.
-    fn write(
-        &self,
-        handles: &[Handle],
-        directory: &mut dyn ValueDirectory,
-    ) -> Result<Vec<ValueFile>, WriteError> {
-        let mut reader = ValueReader::default();
-        let mut read = |handle| self.read(&Value::Stored(handle), &mut reader);
-        let runs = file::split(handles, self.limits.file_bytes, usize::MAX);
-        runs.map(|run| ValueFile::write(run, self.limits.block_bytes, directory, &mut read))
-            .collect()
     }
 
     /// What a checkpoint records about the files.
@@ -317,33 +265,157 @@ impl Values {
         self.files.manifest()
     }
 
-    /// Accepts handles to the files of `manifest` from now on. Returns `false` if that is invalid.
-    /// [`Values::open_files`] must follow.
-    pub(crate) fn expect_files(&mut self, manifest: &Manifest) -> bool {
-        self.next = manifest.until();
-        self.adopt_files(self.files.after_flush(Vec::new(), self.next, Index(0)));
+    /// Opens the files of `manifest` in place of none, and reads their tables. Returns `false` if
+    /// the manifest is invalid.
+    pub(crate) fn open_files(&mut self, manifest: &Manifest, directory: &dyn Directory) -> bool {
+        if manifest.is_valid() {
+            self.next = manifest.until();
+            self.files.append(manifest.open(directory), self.next);
+            self.on_new_files();
+        }
         manifest.is_valid()
     }
+}
 
-    /// Opens the files of `manifest`, and reads their tables.
-    pub(crate) fn open_files(&mut self, manifest: &Manifest, directory: &dyn ValueDirectory) {
-        self.files = self.files.after_flush(manifest.open(directory), self.next, Index(0));
+/// The steps of a checkpoint, in their order. They block.
+impl Values {
+    /// Writes the dirty values to new files. After an error, nothing has changed.
+    pub(crate) fn flush(&mut self, directory: &mut dyn Directory) -> Result<(), NoSpace> {
+        // A dirty value is taken from the cache, so nothing looks at its checksum.
+        let dirty = self.cache.dirty_lengths().map(|(id, length)| Reference {
+            handle: Handle { id, length: length as u32, checksum: 0 },
+            death: None,
+        });
+        let written = self.write(&Vec::from_iter(dirty), Revision(0), directory);
+        let files = written.map_err(|error| match error {
+            WriteError::NoSpace => NoSpace,
+            WriteError::Corrupt(_) => unreachable!("a dirty value is in memory"),
+        })?;
+        self.files.append(files, self.next);
+        self.on_new_files();
+        Ok(())
+    }
+
+    /// Counts every value as dead but the `needed` ones, when some deaths are no longer known.
+    /// Those were at `revision` or later. The deaths of the needed values must be counted next.
+    pub(crate) fn reset_counts(
+        &mut self,
+        needed: impl Iterator<Item = Reference>,
+        revision: Revision,
+    ) {
+        self.files.reset_counts(needed, revision);
+    }
+
+    /// Counts the `deaths` since the previous checkpoint, each with its revision.
+    pub(crate) fn count_deaths(&mut self, deaths: impl Iterator<Item = (Revision, Handle)>) {
+        self.files.count_deaths(deaths);
+    }
+
+    /// How many bytes the rewrites that are due would gain. Visits each file, but reads none.
+    pub(crate) fn collectable_bytes(&self, collection: Collection) -> u64 {
+        self.rewrites(collection).iter().map(|rewrite| rewrite.gained_bytes).sum()
+    }
+
+    /// Rewrites a bounded number of files. If there are any, calls `find` once, which must return
+    /// each needed value that its argument selects.
+    ///
+    /// Only the undo history needs a value that has died up to `floor`, and no other node can name
+    /// it. If it cannot be read, it is therefore left out.
+    pub(crate) fn collect(
+        &mut self,
+        collection: Collection,
+        floor: Revision,
+        find: impl FnOnce(&dyn Fn(Handle) -> bool) -> Vec<Reference>,
+        directory: &mut dyn Directory,
+    ) -> Result<(), NoSpace> {
+        self.files.on_checkpoint();
+        let mut rewrites = self.rewrites(collection);
+        self.files.needs_flush = collection::limit(&mut rewrites, collection);
+        if rewrites.is_empty() {
+            return Ok(());
+        }
+        let mut is_selected = vec![false; self.files.list().len()];
+        rewrites.iter().for_each(|rewrite| is_selected[rewrite.files.clone()].fill(true));
+        let index_of = |handle| self.files.index_of(handle);
+        let mut needed = find(&|handle| index_of(handle).is_some_and(|index| is_selected[index]));
+        needed.sort_unstable_by_key(|reference| reference.handle.id);
+
+        let mut replaced = BTreeSet::new();
+        let mut written = Vec::new();
+        let mut corruption = None;
+        for rewrite in rewrites {
+            let [start, end] = [rewrite.files.start, rewrite.files.end].map(|index| {
+                needed.partition_point(|reference| index_of(reference.handle) < Some(index))
+            });
+            match self.write(&needed[start..end], floor, directory) {
+                Ok(files) => {
+                    written.extend(files.into_iter().filter(ValueFile::is_open));
+                    replaced.extend(self.files.list()[rewrite.files].iter().map(ValueFile::number));
+                }
+                Err(WriteError::Corrupt(file)) => corruption = Some(file),
+                Err(WriteError::NoSpace) => return Err(NoSpace),
+            }
+        }
+        self.files.replace(|number| replaced.contains(&number), written);
+        self.files.corruption = corruption;
+        self.on_new_files();
+        Ok(())
+    }
+
+    fn rewrites(&self, collection: Collection) -> Vec<collection::Rewrite> {
+        collection::rewrites(&self.files, &self.repairs, collection, self.limits.file_bytes)
+    }
+
+    /// Writes the values of `references`, whose numbers ascend, to as many files as they need.
+    /// Leaves out those that cannot be read, if they have died up to `floor`.
+    fn write(
+        &self,
+        references: &[Reference],
+        floor: Revision,
+        directory: &mut dyn Directory,
+    ) -> Result<Vec<ValueFile>, WriteError> {
+        let mut reader = ValueReader::default();
+        let mut read =
+            |Reference { handle, death }| match self.read(&Value::Stored(handle), &mut reader) {
+                Err(_) if death.is_some_and(|death| death <= floor) => Ok(None),
+                result => result.map(Some),
+            };
+        let runs = file::split(references, self.limits.file_bytes, usize::MAX);
+        runs.map(|run| ValueFile::write(run, self.limits.block_bytes, directory, &mut read))
+            .collect()
+    }
+}
+
+/// Checks.
+impl Values {
+    /// Reads all values of `references` that are not in memory. Blocks.
+    pub(crate) fn verify(
+        &self,
+        references: impl Iterator<Item = Reference>,
+    ) -> Result<(), CorruptFile> {
+        let mut handles = Vec::from_iter(references.map(|reference| reference.handle));
+        handles.sort_unstable();
+        let mut reader = ValueReader::default();
+        let read = |handle| self.read(&Value::Stored(handle), &mut reader).map(drop);
+        handles.into_iter().try_for_each(read)
+    }
+
+    /// Compares the counts of each file with the values that are `current`. Returns the number of a
+    /// file whose count is wrong, or else the length of the values that the counts show to be dead.
+    pub(crate) fn audit(&self, current: impl Iterator<Item = Reference>) -> Result<u64, u64> {
+        let mut dead_bytes = 0;
+        for (file, bytes) in self.files.list().iter().zip(self.files.bytes_by_file(current)) {
+            if file.usage.current_bytes != bytes {
+                return Err(file.number());
+            }
+            dead_bytes += file.usage.total_bytes - file.usage.needed_bytes(self.files.horizon());
+        }
+        Ok(dead_bytes)
     }
 }
 
 /// Repair.
 impl Values {
-    /// Reads all `live` values that are not in memory. Blocks.
-    ///
-    /// # Errors
-    ///
-    /// One of them is in a corrupt file.
-    pub fn verify(&self, live: &LiveValues) -> Result<(), CorruptFile> {
-        let mut reader = ValueReader::default();
-        let read = |handle: &Handle| self.read(&Value::Stored(*handle), &mut reader).map(drop);
-        live.handles.iter().try_for_each(read)
-    }
-
     /// Records that a file is corrupt, unless it has been replaced already. No flush rewrites it
     /// before its repair is [complete](Values::complete_repair).
     pub(crate) fn mark_corrupt(&mut self, corrupt: CorruptFile) {

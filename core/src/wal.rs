@@ -116,7 +116,7 @@ pub struct Snapshot {
 /// every segment it wrote to. Only then is the write durable, and only then may `Retire` run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
-    /// [Flushes](crate::replica::storage::flush_values) the snapshot's values, and then stores it
+    /// [Writes the files](Store::write_files) of the snapshot, and then stores it
     /// atomically as a [local](snapshot::Encoder::local) one: write a temporary file, fsync,
     /// rename, fsync the directory. The snapshot is not encoded yet, so that the driver can stream
     /// it in chunks.
@@ -150,7 +150,7 @@ pub enum Op {
     },
     /// Takes the segments below `segment` out of the log, and deletes all snapshots except
     /// `snapshot`. The driver recycles those segments, or [keeps](LogIndex::retain) them apart. A
-    /// value file that `snapshot` does not list goes once no clone of the store has it.
+    /// value or journal file that `snapshot` does not list goes once no clone of the store has it.
     Retire {
         /// The first segment still needed.
         segment: u64,

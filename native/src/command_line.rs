@@ -148,7 +148,7 @@ struct Args {
     undo_retention: Option<Duration>,
 
     /// The memory for caching values, such as 1GiB. Other values are read from the disk when they
-    /// are needed [default: a tenth of the memory, and at most 128MiB]
+    /// are needed [default: a tenth of the memory]
     #[arg(long, value_name = "SIZE", value_parser = retention::parse_cache_size)]
     cache_size: Option<u64>,
 

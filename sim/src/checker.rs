@@ -314,6 +314,9 @@ impl Checker {
         let last = self.nodes.get(&view.node).map(|tracked| tracked.last).unwrap_or_default();
         let applied = self.applied(view.node);
         self.check_node(view, sometimes)?;
+        if view.has_leader {
+            self.leases.on_leader_known(view.term, self.chains.now);
+        }
         self.leases.on_step(view, applied, &effects.events);
         if view.followers.is_some() {
             let before = membership::configuration_at(last, &self.chains, &self.initial_config);
@@ -326,6 +329,7 @@ impl Checker {
                 | PeerBody::Inquire { .. }
                 | PeerBody::Withdraw { .. }
                 | PeerBody::Subscribe
+                | PeerBody::RequestTick
                 | PeerBody::Profile(_)
                 | PeerBody::Quota(_)
                 | PeerBody::Repair(_)
@@ -404,7 +408,9 @@ impl Checker {
             matches!(it.event, WatchEvent::Ended { error: Error::CorruptValue, .. })
         };
         let reports_corruption = effects.watch.iter().any(ends)
-            || effects.reply.iter().any(|(_, response)| *response == Err(Error::CorruptValue));
+            || effects.reply.iter().any(|(_, response)| {
+                matches!(response, Err(Error::CorruptValue | Error::LostChange { .. }))
+            });
         if reports_corruption {
             self.check_corruption(view.node)?;
         }

@@ -1,7 +1,7 @@
 //! What a simulated driver remembers about its checkpoint, its purge and its clones of the store.
 
 use crate::queue::Key;
-use raft_kv_core::id::Index;
+use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::replica::storage::CloneHolder;
 use raft_kv_core::wal::Snapshot;
 
@@ -9,6 +9,10 @@ use raft_kv_core::wal::Snapshot;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Checkpoints {
     pub(crate) stage: Stage,
+    /// Whether a checkpoint has failed or was skipped since the latest commit.
+    pub(crate) has_failed: bool,
+    /// The revision up to which the replica has released the undo history.
+    pub(crate) undo_released: Revision,
     /// How many spare segments are lent to the checkpoint.
     pub(crate) lent_spares: usize,
     /// The latest purge for which a segment was started, and the number of that segment.

@@ -449,10 +449,6 @@ impl Sim {
                 let node = &self.nodes[index];
                 if node.is_up() && node.starts == start { self.run_job(index, job) } else { Ok(()) }
             }
-            Event::UndoDone(id, start) => {
-                self.on_undo_done(id, start);
-                Ok(())
-            }
             Event::CheckpointWritten(id) => self.on_checkpoint_written(id),
             Event::CloneReport(id, start, input) => self.on_clone_report(id, start, *input),
             Event::Storage => self.on_storage_event(),

@@ -18,9 +18,10 @@ use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::config::ValueLimits;
-use raft_kv_core::id::{EntryId, Incarnation, Index, WriteSeq};
+use raft_kv_core::id::{EntryId, Incarnation, Index, Revision, WriteSeq};
 use raft_kv_core::raft::{Durable, SnapshotMeta};
-use raft_kv_core::store::undo::{UndoHistory, UndoWrite};
+use raft_kv_core::store::journal::StoreFiles;
+use raft_kv_core::store::journal::undo::UndoSettings;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{
@@ -217,7 +218,7 @@ impl Disk {
         let file = file.ok_or_else(|| format!("snapshot {last} is missing"))?;
         let mut decoder = Decoder::for_node(self.value_limits);
         let decoded = decoder.push(&file.read());
-        let snapshot = decoded.and_then(|()| decoder.finish_in(&self.synced.values));
+        let snapshot = decoded.and_then(|()| decoder.finish_in(&self.synced.values, &|| true));
         let snapshot = snapshot.map_err(|error| format!("snapshot {last} is {error}"))?;
         if snapshot.meta != *meta {
             return Err(format!("snapshot {last} does not match its log record"));
@@ -237,18 +238,38 @@ impl Disk {
         self.synced.unreported.take()
     }
 
+    /// Notes that the node has been told of the checkpoint with these `files`.
+    pub(crate) fn on_checkpoint_reported(&mut self, files: &StoreFiles) {
+        self.synced.values.on_committed(files);
+    }
+
+    /// See [`ValueFiles::delete_unheld`].
+    pub(crate) fn delete_undo_files(
+        &mut self,
+        own: &StoreFiles,
+        released: Revision,
+        random: &mut Random,
+    ) -> bool {
+        self.synced.values.delete_unheld(own, released, random)
+    }
+
+    /// The total length of the value files and the journal in bytes.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.synced.values.bytes()
+    }
+
     /// Gives every later checkpoint room for all its rewrites.
     pub(crate) fn end_shortages(&mut self) {
         self.synced.always_has_room = true;
     }
 
-    /// Writes the value files of a checkpoint that then fails, so that no snapshot lists them.
+    /// Writes the files of a checkpoint that then fails, so that no snapshot lists them.
     pub(crate) fn fail_checkpoint(&mut self, snapshot: &Snapshot) {
-        self.synced.flush_values(&mut snapshot.clone());
+        self.synced.write_files(&mut snapshot.clone());
     }
 
     /// Lets the [crash](Disk::crash) that follows interrupt a checkpoint in the background. Its
-    /// value files and its snapshot may be stored, but it is not logged.
+    /// files and its snapshot may be stored, but it is not logged.
     pub(crate) fn interrupt_checkpoint(&mut self, snapshot: Box<Snapshot>) {
         self.unsynced.push(Op::StoreSnapshot(snapshot));
     }
@@ -279,13 +300,12 @@ impl Disk {
         &mut self,
         mut checkpoint: Snapshot,
         last: Index,
-        undo: Option<UndoHistory>,
-        write_undo: &mut dyn FnMut(UndoWrite),
+        undo: Option<UndoSettings>,
     ) -> Result<Snapshot, ReplayError> {
         checkpoint.store.values_mut().set_limits(self.value_limits);
         let mut rebuild = Rebuild::new(self.salt(), checkpoint, last, undo);
         for (number, segment) in &self.synced.segments {
-            rebuild.push(*number, &segment.read(), write_undo)?;
+            rebuild.push(*number, &segment.read())?;
             let spilled = rebuild.store_mut().values_mut().spill(&mut self.synced.values);
             spilled.expect("the disk has space");
         }
@@ -314,8 +334,9 @@ impl Disk {
         sometimes
             .hit_if(!self.synced.snapshots.keys().all(is_referenced), Point::SnapshotUnreferenced);
         self.synced.snapshots.retain(|name, _| is_referenced(name));
-        let listed = snapshot.as_ref().map(|it| it.store.values().files().clone());
-        self.synced.values.on_stored(&listed.unwrap_or_default());
+        let listed = snapshot.as_ref().map(|loaded| loaded.store.files()).unwrap_or_default();
+        self.synced.values.on_stored(&listed);
+        self.synced.values.on_committed(&listed);
         sometimes.hit_if(self.synced.values.retire(), Point::ValueFileUnreferenced);
         self.synced.unreported = None;
         let is_haunted = self.has_stale_record(tail);
@@ -503,7 +524,7 @@ impl Disk {
         if let Some(Op::StoreSnapshot(mut snapshot)) = unfinished {
             sometimes
                 .hit_if(snapshot.store.values().dirty_bytes() > 0, Point::CrashDuringValueFiles);
-            self.synced.flush_values(&mut snapshot);
+            self.synced.write_files(&mut snapshot);
         }
     }
 }

@@ -158,7 +158,7 @@ impl Model {
     ) -> (Response, bool) {
         let index = self.last().next();
         let mut state = self.state(self.last()).clone();
-        let elapsed = time.0.saturating_sub(self.last_command.0).min(LEASE_GAP_MAX_US);
+        let elapsed = time.0.saturating_sub(self.last_command.0).min(2 * state.tick_interval_us());
         self.last_command = self.last_command.max(time);
         if !state.leases.is_empty() {
             for lease in Arc::make_mut(&mut state.leases).values_mut() {

@@ -369,6 +369,7 @@ impl fmt::Display for Packet {
         match self {
             Self::Peer(Envelope { body: PeerBody::Raft(message), .. }) => write!(f, "{message}"),
             Self::Peer(Envelope { body: PeerBody::Subscribe, .. }) => write!(f, "subscribe"),
+            Self::Peer(Envelope { body: PeerBody::RequestTick, .. }) => write!(f, "request tick"),
             Self::Peer(Envelope { body: PeerBody::Inquire { tickets, .. }, .. }) => {
                 write!(f, "Inquire")?;
                 tickets.iter().try_for_each(|ticket| write!(f, " #{ticket}"))

@@ -29,7 +29,7 @@ pub struct Node {
     /// Set while the node is up, if the network has connections.
     pub(crate) links: Option<Links>,
     pub(crate) disk: Disk,
-    /// Its undo files, and the incarnation that they belong to.
+    /// Its undo history, and the incarnation that this belongs to.
     pub(crate) undo: Option<(Incarnation, UndoDisk)>,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) clock: Clock,

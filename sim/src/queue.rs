@@ -36,8 +36,6 @@ pub(crate) enum Event {
     Storage,
     /// A job finishes that a node began in its start with this number.
     JobDone(NodeId, u64, Job),
-    /// The next undo task finishes that a node began in its start with this number.
-    UndoDone(NodeId, u64),
     /// A read from the disk finishes that a node began in its start with this number.
     Fetched(NodeId, u64, Box<Fetch>),
     /// The clients of a node have read what takes this memory, in the given start of the node.

@@ -154,7 +154,9 @@ impl Node {
                     if spares_identity { 0..end.max(1) } else { SEGMENT_HEADER_BYTES..end }
                 }
                 "identity" if spares_identity => continue,
-                "snapshot" | "values" | "identity" => 0..written_bytes(&path).map_err(failed)?,
+                "snapshot" | "values" | "journal" | "identity" => {
+                    0..written_bytes(&path).map_err(failed)?
+                }
                 _ => continue,
             };
             if !range.is_empty() {

@@ -235,6 +235,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::Auth { reason: AuthError::PermissionDenied },
         Error::Diverged,
         Error::CorruptValue,
+        Error::LostChange { revision: Revision(7) },
         Error::QuotaExceeded { quota: 8192, limit: Limit::Quota },
         Error::Alarm { kind: AlarmKind::Corrupt },
     ];
@@ -306,6 +307,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("inquire".to_owned(), PeerBody::Inquire { tickets }));
     bodies.push(("withdraw".to_owned(), PeerBody::Withdraw { ticket: Ticket(12) }));
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
+    bodies.push(("request tick".to_owned(), PeerBody::RequestTick));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
     let space = QuotaMessage::Disk(DiskCapacity { size: 8192, available: 4096 });
     bodies.push(("disk space".to_owned(), PeerBody::Quota(space)));
@@ -966,8 +968,8 @@ fn status() -> Status {
         waits: Waits {
             waited_us: [1, 2, 3, 4],
             refused_for: Some(Wait::Checkpoint),
-            stalled_us: [5, 6, 7, 8, 9, 10],
-            stalled_for: Some(Stall::Undo),
+            stalled_us: [5, 6, 7, 8, 9],
+            stalled_for: Some(Stall::Garbage),
         },
         state_check: StateCheckStatus {
             result: StateCheckResult::Verified,

@@ -8,11 +8,10 @@ use crate::{flip_every_bit, golden, hex};
 use parts::{Version, change_part, first_part, key_part, lease_part, session_part, snapshot_of};
 use raft_kv_core::api::{Caller, Command, Condition, Op, Put, Session, Settings, Write};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::files::MemoryDirectory;
 use raft_kv_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use raft_kv_core::replica::storage::flush_values;
 use raft_kv_core::store::Store;
 use raft_kv_core::time::ClusterTime;
-use raft_kv_core::values::MemoryValues;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::{Decoder, Encoder, SnapshotError, decode, encode, length};
 use rand_core::{Rng as _, SeedableRng as _};
@@ -30,16 +29,21 @@ fn snapshot_matches_the_golden_file() {
 }
 
 #[test]
-fn local_snapshot_and_its_value_file_match_the_golden_file() {
-    let (mut store, mut files) = (Store::default(), MemoryValues::new());
+fn local_snapshot_and_its_files_match_the_golden_file() {
+    let (mut store, mut files) = (Store::default(), MemoryDirectory::new());
     for (index, key) in (1..).zip(["a", "b"]) {
         let write = Write::set(key.into(), key.repeat(200).into(), Condition::Any);
         apply(&mut store, index, &Command::new(None, write));
     }
-    flush_values(&mut store, &mut files, u64::MAX).unwrap();
+    store.write_files(&mut files, u64::MAX).unwrap();
     let mut encoder = Encoder::local(Snapshot { meta: meta(), store }, usize::MAX);
     let (local, _) = encoder.chunk(0).unwrap().unwrap();
-    let named = [("local snapshot", &local[..]), ("value file", &files[&1][..])];
+    let named = [
+        ("local snapshot", &local[..]),
+        ("value file", &files[&1][..]),
+        ("journal file", &files[&2][..]),
+        ("base", &files[&3][..]),
+    ];
     golden("values.golden", &named.map(|(name, bytes)| (name.to_owned(), hex(bytes))));
 }
 

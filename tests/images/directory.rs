@@ -2,9 +2,9 @@
 
 use crate::cluster::DurableState;
 use raft_kv_core::config::ValueLimits;
+use raft_kv_core::files::MemoryDirectory;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::values::MemoryValues;
 use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{Replayed, Snapshot, Tail, replay};
 use std::collections::BTreeMap;
@@ -21,6 +21,7 @@ pub(crate) enum Name {
     Spare(u64),
     Snapshot(EntryId),
     Values(u64),
+    Journal(u64),
     /// A snapshot that is still being written.
     Temporary(EntryId),
 }
@@ -104,15 +105,17 @@ impl Directory {
     pub(crate) fn segments(&self) -> Vec<(u64, &[u8])> {
         let segment = |(name, file): (&Name, &FileId)| match name {
             Name::Segment(number) => Some((*number, self.files[*file].as_slice())),
-            Name::Spare(_) | Name::Snapshot(_) | Name::Values(_) | Name::Temporary(_) => None,
+            _ => None,
         };
         self.names.iter().filter_map(segment).collect()
     }
 
-    /// Returns the value files by number.
-    pub(crate) fn values(&self) -> MemoryValues {
+    /// Returns the value files and the journal files by number.
+    pub(crate) fn values(&self) -> MemoryDirectory {
         let values = |(name, file): (&Name, &FileId)| match name {
-            Name::Values(number) => Some((*number, self.files[*file].to_vec().into())),
+            Name::Values(number) | Name::Journal(number) => {
+                Some((*number, self.files[*file].to_vec().into()))
+            }
             _ => None,
         };
         self.names.iter().filter_map(values).collect()
@@ -121,13 +124,10 @@ impl Directory {
     /// Decodes a snapshot, and reads all its values.
     fn load(&self, bytes: &[u8]) -> Result<Snapshot, String> {
         let mut decoder = Decoder::for_node(ValueLimits::default());
-        let decoded = decoder.push(bytes).and_then(|()| decoder.finish_in(&self.values()));
+        let decoded =
+            decoder.push(bytes).and_then(|()| decoder.finish_in(&self.values(), &|| true));
         let snapshot = decoded.map_err(|error| error.to_string())?;
-        snapshot
-            .store
-            .values()
-            .verify(&snapshot.store.live_values())
-            .map_err(|error| error.to_string())?;
+        snapshot.store.verify_values().map_err(|error| error.to_string())?;
         Ok(snapshot)
     }
 

@@ -55,8 +55,8 @@ fn no_failed_operation_loses_a_file_that_a_checkpoint_needs() {
 #[test]
 fn no_failed_operation_loses_a_value_or_the_undo_history_of_a_node() {
     let is_sampled = |fault: &Fault| {
-        let is_undo = fault.operation.call == Call::Rename && fault.operation.thread == "undo";
-        is_undo && fault.errno == libc::EIO
+        let Operation { call, file, .. } = &fault.operation;
+        *call == Call::Sync && file.contains("journal") && fault.errno == libc::EIO
     };
     sweep_faults(is_sampled, |disk| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -65,7 +65,7 @@ fn no_failed_operation_loses_a_value_or_the_undo_history_of_a_node() {
         options.memory_bytes = Some(256 << 20);
         let mut workload = Requests::default();
         check_outcome(disk, disk.run(|| runtime.block_on(workload.run(&options))));
-        // By design, a node gives up undo files that it has no space for, or cannot read.
+        // By design, a node gives up undo history that it has no space for, or cannot read.
         let keeps_history = disk.injected().is_none_or(|fault| {
             let is_read = matches!(fault.operation.call, Call::Open | Call::Stat | Call::Read);
             fault.errno == libc::EIO && !is_read
@@ -249,8 +249,8 @@ impl Checkpoints<'_> {
     fn checkpoint(&mut self, storage: &mut StandaloneStorage) -> Result<Vec<u64>, NodeError> {
         self.wait_for_background_work();
         let files = storage.checkpoint(self.state.clone())?;
-        let numbers = files.iter().map(|(number, _)| number).collect();
-        self.state.store.values_mut().adopt_files(files);
+        let numbers = files.values().iter().map(|(number, _)| number).collect();
+        self.state.store.adopt_files(files);
         Ok(numbers)
     }
 
@@ -274,7 +274,7 @@ fn set(key: u8, letter: char) -> api::Write {
     api::Write::set(vec![key].into(), value.into(), Condition::Any)
 }
 
-/// Sends requests to a whole node, which starts, purges, writes an undo file, commits a checkpoint
+/// Sends requests to a whole node, which starts, purges, compacts, commits a checkpoint
 /// and restarts.
 #[derive(Default)]
 struct Requests {
@@ -282,7 +282,7 @@ struct Requests {
     acknowledged: Vec<(String, String)>,
 }
 
-/// The key whose old versions move into an undo file.
+/// The key whose old versions move into the undo history.
 const VERSIONED_KEY: &str = "versioned";
 
 impl Requests {

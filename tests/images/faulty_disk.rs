@@ -209,7 +209,7 @@ fn inodes_in(member: &Path) -> BTreeMap<String, u64> {
     for entry in fs::read_dir(member).into_iter().flatten() {
         let entry = entry.unwrap();
         let name = entry.file_name().into_string().unwrap();
-        let kinds = ["identity", "segment-", "snapshot-", "values-"];
+        let kinds = ["identity", "segment-", "snapshot-", "values-", "journal-"];
         if kinds.iter().any(|kind| name.starts_with(kind)) && !name.ends_with(".tmp") {
             inodes.insert(name, entry.metadata().unwrap().ino());
         }

@@ -55,6 +55,7 @@ pub(crate) fn fill(root: &Path, dir: &Directory, identity: &[u8]) {
             Name::Segment(number) => format!("segment-{number:016x}.wal"),
             Name::Spare(number) => format!("spare-{number:016x}.wal"),
             Name::Values(number) => format!("values-{number:016x}.val"),
+            Name::Journal(number) => format!("journal-{number:016x}.jnl"),
             Name::Snapshot(last) => snapshot(last.term.0, last.index.0),
             Name::Temporary(last) => snapshot(last.term.0, last.index.0) + ".tmp",
         };
@@ -102,9 +103,7 @@ fn read(
     snapshot: Option<StoredSnapshot>,
 ) -> Result<cluster::DurableState, RecoveryError> {
     let snapshot = snapshot.map(|snapshot| snapshot.read(|| true)).transpose()?;
-    let verified = snapshot
-        .iter()
-        .try_for_each(|snapshot| snapshot.store.values().verify(&snapshot.store.live_values()));
+    let verified = snapshot.iter().try_for_each(|snapshot| snapshot.store.verify_values());
     verified.map_err(|corruption| RecoveryError::Corrupt(corruption.to_string()))?;
     Ok(cluster::DurableState::new(durable, snapshot))
 }

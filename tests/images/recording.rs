@@ -8,12 +8,12 @@
 use crate::cluster::{DurableState, apply};
 use crate::directory::{Directory, FileId, Name, SALT, Step};
 use crate::tape::Tape;
+use raft_kv_core::files::MemoryDirectory;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::replica::storage::flush_values;
-use raft_kv_core::values::{FileSet, MemoryValues};
+use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{DiskWrite, Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The owner of the WAL.
 pub(crate) const OWNER: Owner =
@@ -135,9 +135,10 @@ struct Driver {
     /// The segments that wait to be recycled, as (name, file, length).
     spares: Vec<(Name, FileId, usize)>,
     snapshots: Vec<EntryId>,
-    /// All value files so far, and those of the latest snapshot that a record references.
-    values: MemoryValues,
-    listed: FileSet,
+    /// All value and journal files so far, and those of the latest snapshot that a record
+    /// references.
+    values: MemoryDirectory,
+    listed: StoreFiles,
     files: usize,
     /// A local snapshot that has been stored, but that no record references yet.
     storing: Option<Snapshot>,
@@ -157,7 +158,7 @@ impl Driver {
             spares: Vec::new(),
             snapshots: Vec::new(),
             values: dir.values(),
-            listed: FileSet::default(),
+            listed: StoreFiles::default(),
             files: dir.files.len(),
             storing: None,
             has_new_names: false,
@@ -172,7 +173,7 @@ impl Driver {
                 }
                 Name::Spare(_) => driver.spares.push((*name, *file, bytes.len())),
                 Name::Snapshot(last) => driver.snapshots.push(*last),
-                Name::Values(_) | Name::Temporary(_) => {}
+                Name::Values(_) | Name::Journal(_) | Name::Temporary(_) => {}
             }
         }
         driver
@@ -183,7 +184,7 @@ impl Driver {
     fn batch(&mut self, snapshot_completes: bool, batch: &[&DiskWrite]) {
         let before = self.listed.clone();
         if let Some(snapshot) = self.storing.take_if(|_| snapshot_completes) {
-            self.listed = snapshot.store.values().files().clone();
+            self.listed = snapshot.store.files();
             let ops = self.wal.append_stored_snapshot(snapshot.meta.clone());
             self.execute_ops(
                 ops,
@@ -201,9 +202,9 @@ impl Driver {
             self.execute_ops(ops, &write);
         }
         self.sync();
-        for (number, _) in before.iter() {
-            if self.listed.iter().all(|(listed, _)| listed != number) {
-                self.step(Step::Remove { name: Name::Values(number) });
+        for number in BTreeSet::from_iter(before.numbers()) {
+            if self.listed.numbers().all(|listed| listed != number) {
+                self.step(Step::Remove { name: name_in(&before, number) });
             }
         }
     }
@@ -299,10 +300,10 @@ impl Driver {
             return;
         }
         let known = self.values.len();
-        snapshot.store.values_mut().adopt_files(self.listed.clone());
-        flush_values(&mut snapshot.store, &mut self.values, u64::MAX).expect("memory has space");
+        snapshot.store.adopt_files(self.listed.clone());
+        snapshot.store.write_files(&mut self.values, u64::MAX).expect("memory has space");
         for (number, bytes) in self.values.clone().into_iter().skip(known) {
-            let file = self.create(Name::Values(number), 0);
+            let file = self.create(name_in(&snapshot.store.files(), number), 0);
             self.step(Step::Write { file, offset: 0, bytes: bytes.to_vec() });
             self.step(Step::SyncFile { file });
             self.step(Step::SyncDirectory);
@@ -332,4 +333,9 @@ impl Driver {
     fn step(&mut self, step: Step) {
         self.recording.steps.push(step);
     }
+}
+
+/// The name of the file with this `number` among `files`.
+fn name_in(files: &StoreFiles, number: u64) -> Name {
+    if files.values().contains(number) { Name::Values(number) } else { Name::Journal(number) }
 }

@@ -6,11 +6,13 @@ use crate::http::{call, call_json};
 use crate::load::{block_on, set};
 use raft_kv_client::Client;
 use raft_kv_core::api::{Command, Condition, Write};
+use raft_kv_core::files::MemoryDirectory;
 use raft_kv_core::id::Index;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{Snapshot, snapshot};
 use serde_json::{Value, json};
 use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 fn status(cluster: &Cluster, id: u64) -> Value {
@@ -55,7 +57,14 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
     let file = files(&cluster.data_dir(3), "snapshot-").pop().unwrap();
     let mut decoder = snapshot::Decoder::for_node(Default::default());
     decoder.push(&fs::read(&file).unwrap()).unwrap();
-    let Snapshot { meta, mut store } = decoder.finish().unwrap();
+    let number = |path: &PathBuf| {
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        u64::from_str_radix(&name[name.len() - 16..], 16).unwrap()
+    };
+    let listed = ["values-", "journal-"].map(|prefix| files(&cluster.data_dir(3), prefix)).concat();
+    let directory: MemoryDirectory =
+        listed.iter().map(|path| (number(path), fs::read(path).unwrap().into())).collect();
+    let Snapshot { meta, mut store } = decoder.finish_in(&directory, &|| true).unwrap();
     let write = Write::set("key".into(), "forged".into(), Condition::Any);
     store.apply(Index(1), ClusterTime(0), &Command::new(None, write)).1.unwrap();
     fs::write(&file, snapshot::encode(&meta, &store)).unwrap();

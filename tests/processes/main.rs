@@ -44,7 +44,7 @@ mod startup;
 mod terminal;
 mod tls;
 mod undo;
-mod undo_files;
+mod undo_history;
 mod values;
 mod versions;
 mod watches;

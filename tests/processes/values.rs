@@ -189,6 +189,7 @@ fn purge_needs_root_and_a_confirmation_and_names_the_node_that_it_has_not_reache
 enum PurgeStep {
     OpenSegment,
     WriteValues,
+    WriteJournal,
     CommitSnapshot,
     RetireOldSnapshot,
     DeleteOldValues,
@@ -211,8 +212,13 @@ impl PurgeStep {
                 ("pwrite64", vec![path(format!("segment-{next:016x}.wal"))])
             }
             Self::WriteValues => {
-                let next = newest("values-")[0] + 1;
+                let next = newest("values-")[0].max(newest("journal-")[0]) + 1;
                 ("fsync", vec![path(format!("values-{next:016x}.val"))])
+            }
+            Self::WriteJournal => {
+                let last = newest("values-")[0].max(newest("journal-")[0]);
+                let name = |number| path(format!("journal-{number:016x}.jnl"));
+                ("fsync", (last + 1..last + 10).map(name).collect())
             }
             Self::CommitSnapshot => {
                 let [term, index] = newest("snapshot-")[..] else { panic!("not a snapshot") };
@@ -235,6 +241,7 @@ fn purge_is_finished_after_a_crash_at_any_of_its_steps() {
     for step in [
         PurgeStep::OpenSegment,
         PurgeStep::WriteValues,
+        PurgeStep::WriteJournal,
         PurgeStep::CommitSnapshot,
         PurgeStep::RetireOldSnapshot,
         PurgeStep::DeleteOldValues,

@@ -13,7 +13,6 @@ use raft_kv_core::replica::{
 };
 use raft_kv_core::request::Request;
 use raft_kv_core::store::Accounts;
-use raft_kv_core::store::undo::MemoryDirectory;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{DiskWrite, LogIndex, LogRange, Op, Replay, Run, Snapshot, Wal};
 use raft_kv_testbed::{Node, Storage, Testbed, config};
@@ -262,7 +261,7 @@ impl Cluster {
             .jobs
             .pop_front()
             .ok_or_else(|| format!("node {id} has no job"))?;
-        self.step(id, Input::JobDone(job.run(&MemoryDirectory::new())))
+        self.step(id, Input::JobDone(job.run()))
     }
 
     /// Executes the effects of all steps so far: sends messages and submits writes. Writes to a
@@ -279,7 +278,6 @@ impl Cluster {
                 watch,
                 jobs,
                 storage: _,
-                undo: _,
                 fetches,
                 events,
                 dropped,

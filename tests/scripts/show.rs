@@ -124,6 +124,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
         PeerBody::Inquire { tickets, .. } => format!("Inquire writes={}", tickets.len()),
         PeerBody::Withdraw { .. } => "Withdraw".to_owned(),
         PeerBody::Subscribe => "Subscribe".to_owned(),
+        PeerBody::RequestTick => "RequestTick".to_owned(),
         PeerBody::Profile(profile) => format!("Profile {}", profile.name),
         PeerBody::Repair(_) => "Repair".to_owned(),
         PeerBody::Quota(message) => format!("Quota {message:?}"),

@@ -2,11 +2,10 @@
 
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::config::Config;
-use raft_kv_core::id::{ClusterId, Revision};
+use raft_kv_core::files::{Directory, FileId, FileKind, SharedFile};
+use raft_kv_core::id::ClusterId;
 use raft_kv_core::replica::Input;
-use raft_kv_core::replica::storage::{StorageInput, UndoInput, flush_values};
-use raft_kv_core::store::undo::{UndoDirectory, UndoTask};
-use raft_kv_core::values::{SharedFile, ValueDirectory};
+use raft_kv_core::replica::storage::StorageInput;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Snapshot, Wal};
 use std::collections::BTreeMap;
@@ -28,9 +27,7 @@ pub struct Traffic {
     pub decompressed_bytes: u64,
     /// How many checkpoints were written.
     pub checkpoints: u64,
-    /// How many undo files were written.
-    pub undo_files: u64,
-    /// How many value files and undo files were deleted.
+    /// How many value files and journal files were deleted.
     pub deleted_files: u64,
 }
 
@@ -49,9 +46,8 @@ impl SharedTraffic {
 #[derive(Debug)]
 pub(crate) struct Disk {
     wal: Wal,
-    /// By number. As in a real node, a value file is deleted once no store refers to it.
-    value_files: BTreeMap<u64, Weak<File>>,
-    undo_files: BTreeMap<Revision, Arc<File>>,
+    /// By number. As in a real node, a file is deleted once no store refers to it.
+    files: BTreeMap<u64, Weak<File>>,
     traffic: SharedTraffic,
 }
 
@@ -61,8 +57,7 @@ impl Disk {
         let owner = Owner { cluster, node: config.id, incarnation: config.incarnation };
         Self {
             wal: Wal::resume(owner, 0, SEGMENT_BYTES, &Replayed::default()),
-            value_files: BTreeMap::new(),
-            undo_files: BTreeMap::new(),
+            files: BTreeMap::new(),
             traffic: SharedTraffic::default(),
         }
     }
@@ -84,28 +79,6 @@ impl Disk {
         }
     }
 
-    /// Executes a task on the undo files, and returns its result if it has one.
-    pub(crate) fn run_undo_task(&mut self, task: UndoTask) -> Option<Input> {
-        match task {
-            UndoTask::Write(write) => {
-                let mut content = Vec::new();
-                let written = write.run(self, &mut |bytes| {
-                    content.extend_from_slice(bytes);
-                    Ok(())
-                });
-                let written = written.expect("the disk has space, and no file is corrupt");
-                self.undo_files.insert(written.last(), self.new_file(content));
-                self.traffic.get().undo_files += 1;
-                Some(Input::from(UndoInput::Written(Box::new(written))))
-            }
-            UndoTask::Barrier(last) => Some(UndoInput::BarrierPassed(last).into()),
-            UndoTask::Remove(last, _) => {
-                self.undo_files.remove(&last);
-                None
-            }
-        }
-    }
-
     fn append_to_log(&mut self, ops: Vec<Op>) {
         for op in ops {
             match op {
@@ -122,8 +95,8 @@ impl Disk {
     }
 
     fn write_checkpoint(&mut self, mut snapshot: Snapshot) -> StorageInput {
-        flush_values(&mut snapshot.store, self, u64::MAX).expect("the disk has space");
-        let files = snapshot.store.values().files().clone();
+        snapshot.store.write_files(self, u64::MAX).expect("the disk has space");
+        let files = snapshot.store.files();
         let meta = snapshot.meta.clone();
 
         let mut encoder = Encoder::local(snapshot, CHUNK_BYTES);
@@ -150,13 +123,14 @@ impl Disk {
     }
 }
 
-impl ValueDirectory for Disk {
-    fn open(&self, number: u64) -> SharedFile {
-        self.value_files[&number].upgrade().expect("a store still refers to the file")
+impl Directory for Disk {
+    fn open(&self, id: FileId) -> SharedFile {
+        self.files[&id.number].upgrade().expect("a store still refers to the file")
     }
 
     fn create(
         &mut self,
+        _: FileKind,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> Result<(u64, SharedFile), NoSpace> {
         let mut content = Vec::new();
@@ -164,9 +138,9 @@ impl ValueDirectory for Disk {
             content.extend_from_slice(bytes);
             Ok(())
         })?;
-        let number = self.value_files.len() as u64 + 1;
+        let number = self.files.len() as u64 + 1;
         let file = self.new_file(content);
-        self.value_files.insert(number, Arc::downgrade(&file));
+        self.files.insert(number, Arc::downgrade(&file));
         Ok((number, file))
     }
 
@@ -175,17 +149,7 @@ impl ValueDirectory for Disk {
     }
 }
 
-impl UndoDirectory for Disk {
-    fn open(&self, last: Revision) -> Option<Box<dyn ReadAt>> {
-        Some(Box::new(OpenUndoFile(self.undo_files.get(&last)?.clone())))
-    }
-
-    fn on_compressed(&self, bytes: u64) {
-        self.traffic.get().compressed_bytes += bytes;
-    }
-}
-
-/// A value file or an undo file. Dropping it deletes it.
+/// A value file or a journal file. Dropping it deletes it.
 #[derive(Debug)]
 struct File {
     content: Vec<u8>,
@@ -197,10 +161,11 @@ impl ReadAt for File {
         self.content.len() as u64
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
-        self.traffic.get().read_bytes += bytes as u64;
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
+        self.traffic.get().read_bytes += buffer.len() as u64;
         let start = offset as usize;
-        self.content.get(start..start + bytes).map(<[u8]>::to_vec).ok_or(Corrupt)
+        buffer.copy_from_slice(self.content.get(start..start + buffer.len()).ok_or(Corrupt)?);
+        Ok(())
     }
 
     fn on_decompressed(&self, bytes: u64) {
@@ -211,22 +176,5 @@ impl ReadAt for File {
 impl Drop for File {
     fn drop(&mut self) {
         self.traffic.get().deleted_files += 1;
-    }
-}
-
-/// A reader's handle to an undo file.
-struct OpenUndoFile(Arc<File>);
-
-impl ReadAt for OpenUndoFile {
-    fn length(&self) -> u64 {
-        self.0.length()
-    }
-
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
-        self.0.read(offset, bytes)
-    }
-
-    fn on_decompressed(&self, bytes: u64) {
-        self.0.on_decompressed(bytes);
     }
 }

@@ -5,11 +5,11 @@ use raft_kv_core::api::{CLUSTER_VERSION_MAX, WatchResponse};
 use raft_kv_core::config::{Limits, ValueLimits};
 use raft_kv_core::id::{Index, NodeId, Ticket};
 use raft_kv_core::raft::Durable;
-use raft_kv_core::replica::storage::{DiskCapacity, DiskSpace, StorageInput, UndoInput, Volume};
+use raft_kv_core::replica::storage::{DiskCapacity, DiskSpace, StorageInput, StorageTask, Volume};
 use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
 use raft_kv_core::request::Response;
 use raft_kv_core::store::Unlimited;
-use raft_kv_core::store::undo::{UndoHistory, UndoSettings};
+use raft_kv_core::store::journal::undo::UndoSettings;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use raft_kv_testbed::{config, member};
@@ -88,10 +88,8 @@ impl Node {
         let mut config = config(id, size, true);
         config.limits = scale.limits();
         let disk = Disk::new(&config);
-        let mut undo = UndoSettings::new(UNDO_RETENTION, Index(0), config.incarnation);
-        undo.batch_bytes = scale.of(undo.batch_bytes);
-        undo.merged_bytes = scale.of(undo.merged_bytes);
-        let history = UndoHistory::open(undo, [], &disk, &mut Vec::new());
+        let incarnation = config.incarnation;
+        let undo = UndoSettings { retention: UNDO_RETENTION, since: Index(0), incarnation };
 
         let replica = Replica::restore(config, Durable::default(), now);
         let mut replica = replica.expect("the settings are valid");
@@ -102,14 +100,13 @@ impl Node {
         }
         let capacity = DiskCapacity { size: DISK_LIMIT_BYTES, available: DISK_LIMIT_BYTES };
         replica.step(now, StorageInput::Capacity(capacity).into());
-        replica.step(now, Input::from(UndoInput::Opened(Box::new(history))));
+        replica.step(now, StorageInput::Undo(undo).into());
         let volume = Volume { total_bytes: DISK_BYTES, free_bytes: DISK_BYTES };
         let space = DiskSpace {
             data: volume,
             log: volume,
             own_bytes_min: 0,
             own_bytes_max: 0,
-            undo_bytes: 0,
             retired_bytes: 0,
             segment_bytes: SEGMENT_BYTES,
         };
@@ -125,28 +122,18 @@ impl Node {
             replica.step(now, Input::Wake);
         }
         // Every field is named, so that a new kind of work cannot escape the counts.
-        let Effects {
-            write,
-            load,
-            send,
-            reply,
-            watch,
-            jobs,
-            storage,
-            undo,
-            fetches,
-            events,
-            dropped,
-        } = replica.effects_within(now, &mut Unlimited);
+        let Effects { write, load, send, reply, watch, jobs, storage, fetches, events, dropped } =
+            replica.effects_within(now, &mut Unlimited);
         drop((events, dropped));
         assert!(load.is_none() && fetches.is_empty(), "no follower falls behind");
-        assert!(storage.is_empty(), "checkpoints are committed at once, and nothing is purged");
-        let has_results = write.is_some() || !jobs.is_empty() || !undo.is_empty();
+        let is_report = |task: &StorageTask| matches!(task, StorageTask::ReleaseUndo { .. });
+        assert!(
+            storage.iter().all(is_report),
+            "checkpoints are committed at once, and nothing is purged"
+        );
+        let has_results = write.is_some() || !jobs.is_empty();
         for job in jobs {
-            replica.step(now, Input::JobDone(job.run(disk)));
-        }
-        for result in undo.into_iter().filter_map(|task| disk.run_undo_task(task)) {
-            replica.step(now, result);
+            replica.step(now, Input::JobDone(job.run()));
         }
         if let Some(write) = write {
             disk.write(write, |result| replica.step(now, result));

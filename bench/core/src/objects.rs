@@ -108,7 +108,6 @@ impl Updates {
         let after = client.cluster.status();
         let cold_reads = after.values.misses - before.values.misses;
         assert!(cost.traffic.checkpoints >= ROUNDS, "too few checkpoints: {cost:?}");
-        assert!(cost.traffic.undo_files >= ROUNDS, "too few undo files: {cost:?}");
         assert!(cost.traffic.deleted_files >= ROUNDS, "too few files were deleted: {cost:?}");
         assert!(cold_reads >= cost.operations / 2, "only {cold_reads} cold reads: {cost:?}");
         assert!(after.compact_revision > before.revision, "the updates were not compacted");

@@ -20,6 +20,7 @@ use crate::raft::reads::LeaderReads;
 use crate::raft::replication::Leader;
 use crate::raft::{Campaign, Candidate, Inspection, Raft, Role};
 use crate::storage::HardState;
+use crate::time::{ClusterTime, micros};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -212,9 +213,12 @@ impl Raft {
     /// Becomes leader after winning an election, and sends the first heartbeat (§5.2).
     fn become_leader(&mut self) {
         let last = self.log.last_index();
-        // The cluster clock resumes from the last entry, so it never goes backwards.
+        // The cluster clock resumes from the last entry, so it never goes backwards. It also
+        // counts the time for which that entry's leader was still seen to be alive.
         let entry_time = self.log.entry(last).map(|entry| entry.time);
         let snapshot_time = self.snapshot.as_ref().map(|meta| meta.time);
+        let ClusterTime(last_time) = entry_time.or(snapshot_time).unwrap_or_default();
+        let quiet_us = micros(self.quiet.time_after(self.log.last()));
         self.role = Role::Leader(Leader {
             followers: BTreeMap::new(),
             reads: LeaderReads::new(self.now),
@@ -226,7 +230,7 @@ impl Raft {
             next_stream: StreamId(1),
             commit_latency: Duration::ZERO,
             elected_at: self.now,
-            cluster_time_at_election: entry_time.or(snapshot_time).unwrap_or_default(),
+            cluster_time_at_election: ClusterTime(last_time.saturating_add(quiet_us)),
         });
         self.sync_followers();
         self.output.events.push(Event::BecameLeader { term: self.term() });

@@ -113,6 +113,7 @@ impl Raft {
         (follower.heard_at, follower.election_deadline) = (now, deadline);
         follower.leader_commit = follower.leader_commit.max(commit);
         (self.leader_heard_at, self.has_followed) = (now, true);
+        self.quiet.on_heartbeat(now, term, self.log.last());
         match follower.leader {
             None => {
                 let behind = commit.0.saturating_sub(self.log.last_index().0);

@@ -135,6 +135,7 @@ impl Raft {
         } else if self.now >= leader.heartbeat_deadline {
             leader.heartbeat_deadline = self.now + self.config.timing.heartbeat_interval;
             leader.reads.begin_round(self.now);
+            self.quiet.on_heartbeat(self.now, self.hard_state.term, self.log.last());
             self.maybe_transfer_leadership();
             self.reconcile_membership();
         }

@@ -5,6 +5,7 @@
 //!
 //! A branch can keep a [`Summary`] of each child, to count or skip entries without visiting them.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::ControlFlow;
@@ -183,6 +184,43 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
         mut visit: impl FnMut(&'a V) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
         self.root.walk((Some(start), end), descending, &enter, &mut visit)
+    }
+
+    /// Iterates in order over the keys whose entries differ from those of an `older` clone, each
+    /// with its present value. It skips the leaves that the two still share.
+    pub(crate) fn changes_since<'a>(
+        &'a self,
+        older: &'a Self,
+    ) -> impl Iterator<Item = (&'a K, Option<&'a V>)>
+    where
+        V: PartialEq,
+    {
+        let mut new = self.iter();
+        let mut old = older.iter();
+        let mut heads = (new.next(), old.next());
+        std::iter::from_fn(move || {
+            loop {
+                let order = match heads {
+                    (None, None) => return None,
+                    (Some(_), None) => Ordering::Less,
+                    (None, Some(_)) => Ordering::Greater,
+                    (Some((key, _)), Some((old_key, _))) if std::ptr::eq(key, old_key) => {
+                        new.skip_leaf();
+                        old.skip_leaf();
+                        heads = (new.next(), old.next());
+                        continue;
+                    }
+                    (Some((key, _)), Some((old_key, _))) => key.cmp(old_key),
+                };
+                let present = order.is_le().then(|| std::mem::replace(&mut heads.0, new.next()));
+                let earlier = order.is_ge().then(|| std::mem::replace(&mut heads.1, old.next()));
+                match (present.flatten(), earlier.flatten()) {
+                    (present, earlier) if present == earlier => {}
+                    (Some((key, value)), _) => return Some((key, Some(value))),
+                    (None, earlier) => return earlier.map(|(key, _)| (key, None)),
+                }
+            }
+        })
     }
 
     /// Iterates in order over the entries whose keys are at least `first`.
@@ -451,6 +489,11 @@ pub(crate) struct Iter<'a, K, V, S> {
 }
 
 impl<'a, K, V, S> Iter<'a, K, V, S> {
+    /// Leaves out the rest of the current leaf.
+    fn skip_leaf(&mut self) {
+        self.leaf = [].iter().zip([].iter());
+    }
+
     fn descend(&mut self, mut node: &'a Node<K, V, S>, is_before: impl Fn(&K) -> bool) {
         loop {
             match node {
@@ -541,6 +584,25 @@ mod tests {
             for (at, child) in children.iter().enumerate() {
                 assert_dense(child, is_last && at == keys.len());
             }
+        }
+    }
+
+    #[test]
+    fn changes_since_a_clone_are_exactly_the_differences() {
+        let mut rng = Pcg32::seed_from_u64(2);
+        let mut map = CowMap::<u32, u32>::default();
+        for writes in [2_000, 0, 1, 10, 100, 5_000, 3] {
+            let older = map.clone();
+            for _ in 0..writes {
+                let key = rng.next_u32() % 3_000;
+                match rng.next_u32() % 3 {
+                    0 => map.remove(&key),
+                    value => map.insert(key, value),
+                };
+            }
+            let differing = (0..3_000).filter(|key| map.get(key) != older.get(key));
+            let expected = differing.map(|key| (key, map.get(&key)));
+            assert!(map.changes_since(&older).map(|(key, value)| (*key, value)).eq(expected));
         }
     }
 

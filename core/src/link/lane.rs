@@ -47,6 +47,7 @@ impl Lane {
             | PeerBody::Inquire { .. }
             | PeerBody::Withdraw { .. } => Self::Clients,
             PeerBody::Subscribe
+            | PeerBody::RequestTick
             | PeerBody::StateCheck(_)
             | PeerBody::Quota(_)
             | PeerBody::Profile(_) => Self::Urgent,

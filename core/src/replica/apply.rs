@@ -78,7 +78,7 @@ impl Replica {
         let size = LogSize::of(self.state.raft.log().entry(id.index));
         self.snapshots.on_applied(size);
         self.storage.checkpoints.on_applied(size);
-        self.storage.undo.on_applied(&self.state);
+        self.restrict_undo();
         self.page_ends.on_applied(&self.state, size);
         self.hash_if_at_target();
     }
@@ -115,7 +115,7 @@ impl Replica {
                 if self.state.applying.take_if(|applying| *applying == id).is_some() {
                     match result {
                         Ok(result) => {
-                            store.values_mut().follow(self.state.store.values());
+                            store.follow_files(&self.state.store);
                             std::mem::swap(&mut self.state.store, &mut store);
                             self.on_applied(id, command, result);
                         }
@@ -141,9 +141,9 @@ impl Replica {
                 self.watchers.on_loaded(load, &self.state.store, &mut self.effects.watch);
                 corruption.into_iter().for_each(|corruption| self.on_corruption(corruption));
             }
-            Done::Scrubbed(corruption) => {
-                self.storage.scrubber.on_done(&self.state);
-                corruption.into_iter().for_each(|corruption| self.on_corruption(corruption));
+            Done::Scrubbed { next, corrupt } => {
+                self.storage.scrubber.on_done(&self.state, next);
+                corrupt.into_iter().for_each(|file| self.on_corrupt_file(file));
             }
             Done::Scanned { origin, file, lost } => self.on_scanned(origin, file, lost),
             Done::Copied { to, message, corruption } => {
@@ -157,11 +157,14 @@ impl Replica {
     fn on_answer(&mut self, Answer { ticket, result, work, misses }: Answer) {
         self.storage.count_misses(misses);
         match result {
-            Err(ReadError::CorruptUndo(last)) => self.storage.undo.on_corrupt(last),
+            Err(ReadError::CorruptJournal(file)) => self.on_corrupt_journal(file),
             Err(ReadError::CorruptValue(corruption)) => self.on_corruption(corruption),
             _ => {}
         }
-        let is_corrupt = matches!(result, Err(ReadError::CorruptValue(_)));
+        let is_corrupt = matches!(
+            result,
+            Err(ReadError::CorruptValue(_) | ReadError::Failed(Error::LostChange { .. }))
+        );
         match self.queries.on_answer(ticket, result, work) {
             // Another node can answer at once, so this one does not retry.
             Some(response) if is_corrupt && !self.calls.is_abandoned(ticket) => {
@@ -201,6 +204,7 @@ impl Replica {
         (executed_at, result): (Index, Result<Outcome, Error>),
     ) {
         self.advance_applied(id);
+        self.state.command_applied_at = self.state.now;
         if result.is_ok() {
             self.note_applied(id, &command);
         }

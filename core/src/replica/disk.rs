@@ -1,10 +1,12 @@
-//! Carries out what the [storage](super::storage) decides about the store's values: adopts new
-//! files, shrinks the cache, and runs scrubs and repairs.
+//! Carries out what the [storage](super::storage) decides about the store's files: adopts new
+//! ones, shrinks the cache and the undo history, and runs scrubs and repairs.
 
+use crate::files::{FileId, FileKind};
 use crate::id::{Index, NodeId};
 use crate::replica::jobs::Job;
 use crate::replica::storage::{Consequence, Message, RepairMessage, RepairStep, StorageInput};
 use crate::replica::{PeerBody, Replica};
+use crate::store::journal::undo::Removal;
 use crate::store::references::NamedValue;
 use crate::values::CorruptFile;
 
@@ -13,20 +15,26 @@ impl Replica {
     pub(super) fn on_storage_input(&mut self, input: StorageInput) {
         match self.storage.on_input(&self.state, input) {
             Some(Consequence::NewFiles(files)) => {
-                self.state.store.values_mut().adopt_files(files);
+                // If this was a retry, a newer checkpoint may have been taken already.
+                if let Some(latest) = &mut self.snapshots.latest {
+                    latest.store.adopt_files(files.clone());
+                }
+                self.state.store.adopt_files(files);
+                self.on_undo_removed(Removal::Corruption);
                 self.on_new_files();
             }
             Some(Consequence::Corruption(file)) => self.on_corruption(file),
             Some(Consequence::Capacity(disk)) => self.quotas.record_own_disk(&self.state, disk),
+            Some(Consequence::Undo) => self.start_undo(),
             None => {}
         }
     }
 
     /// Follows up on the files of a checkpoint, or of a state that has been loaded.
     pub(super) fn on_new_files(&mut self) {
-        let files = self.state.store.values().files();
-        self.storage.checkpoints.on_new_files(files);
-        if let Some(file) = files.corruption() {
+        self.storage.checkpoints.on_new_files(&self.state.store);
+        self.storage.undo.on_new_files();
+        if let Some(file) = self.state.store.values().files().corruption() {
             self.on_corruption(file);
         }
     }
@@ -47,8 +55,66 @@ impl Replica {
     }
 }
 
+/// The undo history.
+impl Replica {
+    /// Applies the node's settings to a store that it has created or loaded.
+    pub(super) fn start_undo(&mut self) {
+        self.state.store.keep_undo(self.storage.undo.settings().map(|undo| undo.retention));
+        self.on_undo_removed(Removal::Gap);
+        self.restrict_undo();
+    }
+
+    /// Takes note that the store has given up undo history for this `reason`, if it has.
+    fn on_undo_removed(&mut self, reason: Removal) {
+        // On a full disk, a snapshot may wait for long, and must not keep the files meanwhile.
+        if let Some(until) = self.storage.on_undo_removed(&self.state, reason)
+            && let Some(latest) = &mut self.snapshots.latest
+        {
+            latest.store.give_up_undo(until);
+        }
+    }
+
+    /// Must follow every entry that is applied.
+    pub(super) fn restrict_undo(&mut self) {
+        let Some(settings) = self.storage.undo.settings() else { return };
+        let applied = self.state.applied.index;
+        let is_admitted = self.state.raft.inspect().is_admitted_by(applied);
+        self.state.store.restrict_undo(settings.since, applied, is_admitted);
+        self.on_undo_removed(Removal::Purged);
+    }
+
+    /// Gives up the history for which there is no time or no space. Must follow the collection of
+    /// garbage, which may have left a gap.
+    pub(super) fn trim_undo(&mut self) {
+        self.on_undo_removed(Removal::Gap);
+        self.state.store.expire_undo(self.wall_clock);
+        self.on_undo_removed(Removal::Expired);
+        if let Some(bytes_max) = self.storage.undo_excess(&self.state) {
+            self.state.store.shrink_undo(bytes_max);
+            self.on_undo_removed(Removal::Space);
+        }
+    }
+}
+
 /// Corruption and its repair.
 impl Replica {
+    pub(super) fn on_corrupt_file(&mut self, FileId { number, kind }: FileId) {
+        match kind {
+            FileKind::Values => self.on_corruption(CorruptFile { file: number }),
+            FileKind::Journal => self.on_corrupt_journal(number),
+        }
+    }
+
+    /// Gives up the undo history in a journal file, and has the file replaced if a restart needs
+    /// it.
+    pub(super) fn on_corrupt_journal(&mut self, number: u64) {
+        let must_replace = self.state.store.mark_corrupt_journal(number);
+        self.on_undo_removed(Removal::Corruption);
+        if must_replace {
+            self.storage.replace_journal(number);
+        }
+    }
+
     /// Counts a failed read, and starts to repair its file.
     pub(super) fn on_corruption(&mut self, file: CorruptFile) {
         self.storage.count_failed_read(file);

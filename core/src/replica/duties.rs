@@ -47,6 +47,9 @@ impl Replica {
         {
             self.ticks.on_proposed(id, self.state.now);
         }
+        if self.ticks.poll_request(&self.state) {
+            self.send_to_leader(PeerBody::RequestTick);
+        }
         self.report_limits();
         match self.publisher.poll(&self.state) {
             Some(profile) if self.state.is_leader() => {

@@ -12,15 +12,16 @@ use crate::api::{Caller, Command, Outcome, Read, Receipt, Shape, Txn, TxnOutcome
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;
+use crate::files::{FileId, Scrub, ScrubPosition};
 use crate::id::{EntryId, Index, NodeId, Ticket};
 use crate::replica::storage::{RepairMessage, Request};
 use crate::request::Reply;
 use crate::store::references::{NamedValue, lost_values};
-use crate::store::undo::{UndoDirectory, UndoHistory, UndoSource};
 use crate::store::watch::WatchLoad;
 use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 use crate::time::ClusterTime;
-use crate::values::{CorruptFile, Scrub, ValueId, ValueReader};
+use crate::values::{CorruptFile, ValueId, ValueReader};
+use std::time::Duration;
 
 /// A phase of `effects` stops after this many times [`Limits::inline_work_max`].
 const WORK_FACTOR: usize = 8;
@@ -64,7 +65,7 @@ pub enum JobKind {
     Hash,
     /// Reads the cold values of watch responses.
     WatchLoad,
-    /// Verifies a part of a value file.
+    /// Verifies a part of a file.
     Scrub,
     /// Lists the values that a corrupt file has lost.
     Scan,
@@ -122,7 +123,8 @@ enum Task {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct JobSource {
     pub(super) store: Store,
-    pub(super) undo: Option<UndoHistory>,
+    /// For how long the node had applied no command.
+    pub(super) idle: Duration,
     pub(super) limits: Limits,
 }
 
@@ -149,7 +151,7 @@ pub(super) enum Done {
     Loaded { answers: Vec<Answer>, origin: Index, values: Vec<(ValueId, Bytes)> },
     Hashed(u32),
     WatchValuesLoaded { load: WatchLoad, misses: u64, corruption: Option<CorruptFile> },
-    Scrubbed(Option<CorruptFile>),
+    Scrubbed { next: ScrubPosition, corrupt: Option<FileId> },
     Scanned { origin: Index, file: u64, lost: Vec<NamedValue> },
     Copied { to: NodeId, message: RepairMessage, corruption: Option<CorruptFile> },
 }
@@ -206,11 +208,11 @@ impl Query {
     pub(super) fn run(
         &self,
         store: &Store,
-        undo: UndoSource<'_>,
+        idle: Duration,
         limits: &Limits,
         budget: &mut WorkBudget,
     ) -> Result<Built, ReadError> {
-        let reply = self.evaluate(store, undo, limits, budget)?;
+        let reply = self.evaluate(store, idle, limits, budget)?;
         let bytes = budget.shortfall().unwrap_or_else(|| reply.size().memory());
         Error::check_size(limits.reply_bytes_max, bytes).map_err(|reason| self.omitted(reason))?;
         let reply = budget.shortfall().is_none().then_some(reply);
@@ -220,7 +222,7 @@ impl Query {
     fn evaluate(
         &self,
         store: &Store,
-        undo: UndoSource<'_>,
+        idle: Duration,
         limits: &Limits,
         budget: &mut WorkBudget,
     ) -> Result<Reply, ReadError> {
@@ -232,7 +234,7 @@ impl Query {
                     budget.spend(store.lease_count())?;
                 }
                 store.authorize_read(caller, read).map_err(Error::from)?;
-                store.read_with(undo, read, limits, budget)
+                store.read_when_idle(idle, read, limits, budget)
             }
             Self::TxnResult(txn, outcome, receipt) => {
                 let mut result = store.txn_result(txn, *outcome, budget)?;
@@ -249,26 +251,21 @@ impl JobSource {
         self.limits.inline_work_max.saturating_mul(UNRESERVED_FACTOR * BYTES_PER_UNIT)
     }
 
-    fn answer(
-        &self,
-        directory: &dyn UndoDirectory,
-        (ticket, query): (Ticket, &Query),
-        budget: &mut WorkBudget,
-    ) -> Answer {
-        let undo = UndoSource { history: self.undo.as_ref(), directory: Some(directory) };
-        let result = query.run(&self.store, undo, &self.limits, budget);
+    fn answer(&self, (ticket, query): (Ticket, &Query), budget: &mut WorkBudget) -> Answer {
+        let result = query.run(&self.store, self.idle, &self.limits, budget);
         let (misses, cold_work) = budget.cold_reads();
         Answer { ticket, result, work: budget.spent() + cold_work, misses }
     }
 
-    fn load(&self, directory: &dyn UndoDirectory, queries: &[(Ticket, Query)]) -> Done {
+    fn load(&self, queries: &[(Ticket, Query)]) -> Done {
         let mut answers = Vec::new();
         let mut values = Vec::new();
         let mut room = self.unreserved_bytes();
+        let mut budget = WorkBudget::new(0);
         for (ticket, query) in queries {
-            let mut budget = WorkBudget::new(self.limits.inline_work_max);
+            budget = budget.renewed(self.limits.inline_work_max);
             budget.limit_result(usize::MAX, room);
-            answers.push(self.answer(directory, (*ticket, query), &mut budget));
+            answers.push(self.answer((*ticket, query), &mut budget));
             values
                 .extend(budget.take_loaded().into_iter().inspect(|loaded| room -= loaded.1.len()));
         }
@@ -338,8 +335,8 @@ impl Job {
     }
 
     /// Does the work. This may take seconds, and touches nothing outside the job but the node's
-    /// value files, and its undo files, which it reads from `directory`.
-    pub fn run(self, directory: &dyn UndoDirectory) -> JobResult {
+    /// files.
+    pub fn run(self) -> JobResult {
         let kind = self.kind();
         let done = match *self.0 {
             Task::Apply { mut store, id, time, command } => {
@@ -352,15 +349,18 @@ impl Job {
                 let items = source.limits.inline_work_max.saturating_mul(UNRESERVED_FACTOR);
                 let bytes = reserved.bytes.saturating_add(source.unreserved_bytes());
                 budget.limit_result(reserved.items.saturating_add(items), bytes);
-                Done::Answered(source.answer(directory, (ticket, &query), &mut budget))
+                Done::Answered(source.answer((ticket, &query), &mut budget))
             }
-            Task::Load { source, queries } => source.load(directory, &queries),
+            Task::Load { source, queries } => source.load(&queries),
             Task::WatchLoad(mut load) => {
                 let mut reader = ValueReader::default();
                 let corruption = load.run(&mut reader).err();
                 Done::WatchValuesLoaded { load, misses: reader.values, corruption }
             }
-            Task::Scrub(step) => Done::Scrubbed(step.run().err()),
+            Task::Scrub(step) => {
+                let (next, corrupt) = step.run();
+                Done::Scrubbed { next, corrupt }
+            }
             Task::Scan { store, file } => {
                 let origin = store.values().files().origin();
                 let lost = lost_values(&store, file);

@@ -7,7 +7,7 @@ impl Replica {
     fn pinned_revision(&self) -> Revision {
         let results = [self.pending.pinned_revision(), self.queries.pinned_revision()];
         let pinned = self.garbage.pinned_revision(&self.state, &self.watchers, results);
-        self.storage.undo.pinned_revision().map_or(pinned, |written| written.min(pinned))
+        self.storage.pinned_revision(&self.state).map_or(pinned, |journaled| journaled.min(pinned))
     }
 
     pub(super) fn has_garbage(&self) -> bool {
@@ -17,10 +17,9 @@ impl Replica {
             && self.state.store.has_garbage(self.pinned_revision())
     }
 
-    /// Writes compacted history to undo files, and frees a bounded part of what they have.
+    /// Frees a bounded part of the compacted history that nothing needs in memory any more.
     pub(super) fn collect_garbage(&mut self) {
         self.garbage.note_evictions(&self.state);
-        self.storage.trim_undo(&self.state, self.wall_clock);
         if self.state.store.has_garbage(Revision(u64::MAX)) {
             self.garbage.update_pins(&self.state, &self.watchers);
         }
@@ -31,10 +30,7 @@ impl Replica {
                 self.storage.checkpoints.on_garbage_collected();
             }
         }
-        // A write holds a clone of the history, which would keep the garbage alive.
-        if !self.has_garbage() {
-            self.storage.poll_undo_write(&self.state);
-        }
+        self.trim_undo();
     }
 
     /// Does a bounded part of the work that keeps the store's memory dense. Returns whether the

@@ -87,6 +87,8 @@ pub enum PeerBody {
     },
     /// A request for values that the sender's disk has lost, or the answer.
     Repair(RepairMessage),
+    /// A follower that has not seen the lease clock run asks its leader for a tick.
+    RequestTick,
 }
 
 impl PeerBody {

@@ -15,7 +15,6 @@ use crate::replica::log_reads::PageEnds;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
 use crate::request::{Reply, Response};
-use crate::store::undo::{UndoHistory, UndoSource};
 use crate::store::{Accounts, ReadError, WorkBudget};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +46,6 @@ pub(super) struct Source<'a> {
     pub(super) state: &'a State,
     pub(super) page_ends: &'a PageEnds,
     pub(super) state_checks: &'a StateChecks,
-    pub(super) undo: UndoSource<'a>,
 }
 
 #[derive(Clone, Debug)]
@@ -153,7 +151,7 @@ impl Queries {
             // result must not wait until the node serves again. It reads no keys.
             query @ Query::TxnResult(_, it, _) if it.revision > state.store.revision() => {
                 let run = |budget: &mut WorkBudget| {
-                    query.run(&state.store, source.undo, &state.config.limits, budget)
+                    query.run(&state.store, state.idle(), &state.config.limits, budget)
                 };
                 return Some(
                     WorkBudget::unlimited(run).and_then(|step| step.reply.ok_or(OVERLOADED)),
@@ -191,14 +189,14 @@ impl Queries {
         work: &mut Work,
         deferred: &Deferred,
     ) -> Result<Built, ReadError> {
-        let Source { state, page_ends, state_checks, undo } = source;
+        let Source { state, page_ends, state_checks } = source;
         let before = work.0;
         let limits = &state.config.limits;
         let result = work.run(limits, |budget| match &deferred.query {
             Query::Read(caller, Read::Log { after }) => {
                 page_ends.read(state, caller, *after, state_checks.confirmed(), budget)
             }
-            query => query.run(&state.store, undo, limits, budget),
+            query => query.run(&state.store, state.idle(), limits, budget),
         });
         self.add_work(deferred.flow, work.0 - before);
         result
@@ -207,8 +205,8 @@ impl Queries {
     fn on_result(&mut self, ticket: Ticket, result: Result<Built, ReadError>) -> Option<Response> {
         match result {
             Ok(built) => self.built.push((ticket, built)),
-            // After corruption, the next job sees the undo files that remain.
-            Err(ReadError::OverBudget | ReadError::CorruptUndo(_)) => self.await_job(ticket),
+            // After corruption, the next job sees the undo history that remains.
+            Err(ReadError::OverBudget | ReadError::CorruptJournal(_)) => self.await_job(ticket),
             Err(ReadError::Cold) => self.await_load(ticket),
             Err(ReadError::CorruptValue(_)) => {
                 // A write has been executed, and its retry at another node gets the result.
@@ -271,13 +269,10 @@ impl Queries {
     }
 
     /// The job for the next queries, if a slot is free.
-    pub(super) fn start_job(&mut self, state: &State, undo: Option<&UndoHistory>) -> Option<Job> {
+    pub(super) fn start_job(&mut self, state: &State) -> Option<Job> {
         let limits = &state.config.limits;
-        let source = || JobSource {
-            store: state.store.clone(),
-            undo: undo.cloned(),
-            limits: limits.clone(),
-        };
+        let source =
+            || JobSource { store: state.store.clone(), idle: state.idle(), limits: limits.clone() };
         if self.loads < limits.query_jobs_max && !self.awaiting_load.is_empty() {
             self.loads += 1;
             return Some(Job::load(source(), self.next_load()));

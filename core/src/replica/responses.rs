@@ -100,7 +100,7 @@ impl Replica {
             return self.calls.cancel(ticket, false);
         }
         let Self { state, page_ends, state_checks, queries, work, .. } = self;
-        let source = Source { state, page_ends, state_checks, undo: self.storage.undo.source() };
+        let source = Source { state, page_ends, state_checks };
         if let Some(response) = queries.submit(source, work, ticket, flow, query) {
             self.reply(ticket, response);
         }
@@ -108,12 +108,12 @@ impl Replica {
 
     pub(super) fn serve_queries(&mut self, accounts: &mut dyn Accounts) {
         let Self { state, page_ends, state_checks, queries, .. } = self;
-        let source = Source { state, page_ends, state_checks, undo: self.storage.undo.source() };
+        let source = Source { state, page_ends, state_checks };
         for (ticket, response) in queries.serve(source, accounts) {
             self.reply(ticket, response);
         }
         while self.storage.clones.allows_new()
-            && let Some(job) = self.queries.start_job(&self.state, self.storage.undo.history())
+            && let Some(job) = self.queries.start_job(&self.state)
         {
             self.start_job(job);
         }

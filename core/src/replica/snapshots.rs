@@ -53,7 +53,9 @@ impl Replica {
     /// Like [`Replica::clone_state`], for the backup with this `id`. The driver must report its
     /// progress, and that it has [dropped](super::storage::StorageInput::CloneReleased) the clone.
     pub fn clone_for_backup(&mut self, id: Ticket) -> Option<Snapshot> {
-        let snapshot = self.clone_state()?;
+        let mut snapshot = self.clone_state()?;
+        // A slow backup must not keep the files of the undo history.
+        snapshot.store.keep_undo(None);
         self.storage.register_encoded_clone(&self.state, CloneHolder::Backup(id));
         Some(snapshot)
     }
@@ -63,11 +65,12 @@ impl Replica {
             return self.drop_store(store);
         }
         self.state.raft.step(self.state.now, raft::Input::Loaded(meta.last));
-        self.storage.checkpoints.on_loaded(&store);
         store.values_mut().set_limits(self.state.config.limits.values);
         if !std::mem::take(&mut self.snapshots.is_installing) || !injected(Bug::KeepsOldState) {
             self.state.store = store;
             self.watchers.on_store_replaced(&self.state.store, &self.state.config.limits);
+            self.storage.checkpoints.on_loaded(&self.state.store);
+            self.start_undo();
             self.on_new_files();
             let unreadable = Vec::from_iter(self.state.store.values().files().unreadable());
             unreadable.into_iter().for_each(|corruption| self.on_corruption(corruption));

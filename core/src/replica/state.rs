@@ -5,6 +5,7 @@ use crate::id::{EntryId, Index, NodeId};
 use crate::raft::Raft;
 use crate::store::Store;
 use crate::time::{ClusterTime, Instant};
+use std::time::Duration;
 
 /// Raft, the store, and how far the one has been applied to the other.
 #[derive(Clone, Debug)]
@@ -16,6 +17,8 @@ pub(super) struct State {
     /// The last entry that Raft has [delivered](crate::raft::Output::committed) to be applied.
     pub(super) delivered: Index,
     pub(super) applied: EntryId,
+    /// When the last command was applied.
+    pub(super) command_applied_at: Instant,
     /// The entry that a job is applying.
     pub(super) applying: Option<EntryId>,
     /// The commit index that was on disk at startup.
@@ -44,6 +47,11 @@ impl State {
             && !self.raft.inspect().is_diverged()
             && self.applied.index >= self.restored_commit
             && self.raft.inspect().is_admitted_by(self.applied.index)
+    }
+
+    /// For how long the node has applied no command.
+    pub(super) fn idle(&self) -> Duration {
+        self.now - self.command_applied_at
     }
 
     pub(super) fn cluster_version(&self) -> u32 {

@@ -9,7 +9,7 @@ use crate::replica::{Availability, Replica};
 use crate::request::{FollowerStatus, Resources, Status, StoreStatus, TxnLimits, Waits};
 use crate::store::Store;
 use crate::store::capacity::write_bytes_max;
-use crate::store::undo::UndoHistory;
+use crate::store::journal::undo::UndoSettings;
 use crate::values::CorruptFile;
 use crate::wal::{LogRetention, Snapshot};
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl Replica {
     /// The part of the status that describes the store.
     pub fn store_status(&self) -> StoreStatus {
         let (store, (history_evictions, reach)) = (&self.state.store, self.early_evictions());
-        let (oldest_revision, oldest_time) = self.storage.undo.source().oldest(store);
+        let (oldest_revision, oldest_time) = store.oldest();
         let capacity_bytes = store.disk_limit();
         let nearest_limit = store.nearest_limit();
         let mut status = StoreStatus {
@@ -86,7 +86,7 @@ impl Replica {
             history_cut_to_seconds: reach.map(|reach| reach.as_secs()),
             oldest_revision,
             oldest_time,
-            undo_bytes: self.undo_history().map_or(0, UndoHistory::bytes),
+            undo_bytes: self.storage.undo.bytes(),
             values: self.storage.value_status(&self.state),
         };
         if nearest_limit != Limit::Quota {
@@ -130,9 +130,9 @@ impl Replica {
             .then(|| Snapshot { meta, store: self.state.store.clone() })
     }
 
-    /// The compacted history that this node keeps in files, unless that is turned off.
-    pub fn undo_history(&self) -> Option<&UndoHistory> {
-        self.storage.undo.history()
+    /// How this node keeps its undo history, unless that is turned off.
+    pub fn undo_settings(&self) -> Option<UndoSettings> {
+        self.storage.undo.settings()
     }
 
     /// Whether responses on watch streams are waiting for cold values. They were chosen, and

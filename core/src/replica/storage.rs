@@ -5,8 +5,7 @@
 //! | Question | Module |
 //! |---|---|
 //! | When does a checkpoint start, and what follows if it fails? | `checkpoints` |
-//! | How much may it rewrite? | `flush` |
-//! | When is an undo file written or removed? | `undo` |
+//! | How far back does the undo history reach, and how large is it? | `undo` |
 //! | What does a purge still have to do? | `purge` |
 //! | How much of the disk may each kind of file take? | `space` |
 //! | Who holds a clone of the store? | `clones` |
@@ -17,12 +16,12 @@
 //! The methods here join those modules where one event concerns several of them.
 //!
 //! Raft decides what the log has, and [`wal`](crate::wal) which of its segments a checkpoint makes
-//! obsolete. What a checkpoint does to the value files is decided in [`values`](crate::values).
+//! obsolete. What a checkpoint writes is decided in the store's [`journal`](crate::store::journal),
+//! and what it rewrites in [`values`](crate::values).
 
 mod checkpoints;
 mod clones;
 mod donor;
-mod flush;
 mod pacing;
 mod protocol;
 mod purge;
@@ -34,19 +33,19 @@ mod undo;
 mod waits;
 
 pub use clones::CloneHolder;
-pub use flush::flush_values;
-pub use protocol::{Shortage, StorageInput, StorageTask, UndoInput};
+pub use protocol::{Shortage, StorageInput, StorageTask};
 pub use repair_message::RepairMessage;
 pub(super) use repair_message::{Message, Request};
 pub(super) use repairs::RepairStep;
 pub use space::{DiskCapacity, DiskSpace, Volume};
 
+use crate::id::Revision;
 use crate::replica::state::State;
 use crate::request::{Stall, ValueStatus};
-use crate::store::undo::{UndoFailure, UndoTask};
-use crate::time::UnixTime;
-use crate::values::{CorruptFile, FileSet};
-use crate::wal::{DiskWrite, LogRetention, Snapshot};
+use crate::store::journal::StoreFiles;
+use crate::store::journal::undo::Removal;
+use crate::values::CorruptFile;
+use crate::wal::{DiskWrite, LogRetention};
 use checkpoints::Checkpoints;
 use clones::Clones;
 use donor::Donor;
@@ -86,11 +85,13 @@ pub(super) struct Storage {
 /// What an input means for the rest of the replica.
 pub(super) enum Consequence {
     /// A checkpoint has these files, which the store should adopt.
-    NewFiles(FileSet),
+    NewFiles(StoreFiles),
     /// A read has failed in this file.
     Corruption(CorruptFile),
     /// The disk can hold another amount of data than before.
     Capacity(DiskCapacity),
+    /// The store should keep an undo history.
+    Undo,
 }
 
 /// Inputs and tasks.
@@ -102,20 +103,24 @@ impl Storage {
                 return Some(Consequence::Capacity(capacity));
             }
             StorageInput::Space(space) => {
+                self.space.set_undo_share(state.now, &space, self.undo.bytes());
                 return self.space.on_measured(space).map(Consequence::Capacity);
             }
             StorageInput::CacheRoom(bytes) => self.cache_room = Some(bytes),
             StorageInput::Corruption(file) => return Some(Consequence::Corruption(file)),
-            StorageInput::Undo(input) => return self.on_undo_input(input),
+            StorageInput::Undo(settings) => {
+                self.undo.set_settings(settings);
+                return Some(Consequence::Undo);
+            }
             StorageInput::CheckpointPrepared => {
                 self.release_clone(CloneHolder::Checkpoint);
-                self.checkpoints.on_prepared(&mut self.undo, &mut self.tasks);
+                self.checkpoints.on_prepared(&mut self.tasks);
             }
             StorageInput::CheckpointCommitted { files, first_segment } => {
                 self.release_clone(CloneHolder::Checkpoint);
-                self.checkpoints.on_ended(&mut self.tasks);
+                self.checkpoints.on_ended(true, &mut self.tasks);
                 // A leader's snapshot may have replaced the store since the commit was ordered.
-                let is_current = files.origin() == state.store.values().files().origin();
+                let is_current = files.values().origin() == state.store.values().files().origin();
                 if is_current && !state.raft.inspect().is_loading() {
                     self.purge.on_checkpoint(&files, first_segment, &mut self.tasks);
                     return Some(Consequence::NewFiles(files));
@@ -131,7 +136,7 @@ impl Storage {
             }
             StorageInput::CheckpointSkipped => {
                 self.release_clone(CloneHolder::Checkpoint);
-                self.checkpoints.on_ended(&mut self.tasks);
+                self.checkpoints.on_ended(false, &mut self.tasks);
             }
             StorageInput::CloneProgress { holder, bytes } => self.pacing.on_progress(holder, bytes),
             StorageInput::CloneReleased(holder) => self.release_clone(holder),
@@ -139,25 +144,6 @@ impl Storage {
                 self.purge.on_segment_started(state, purge, segment);
             }
             StorageInput::PurgeComplete(index) => self.purge.on_complete(index),
-        }
-        None
-    }
-
-    fn on_undo_input(&mut self, input: UndoInput) -> Option<Consequence> {
-        match input {
-            UndoInput::Opened(history) => self.undo.on_opened(*history),
-            UndoInput::Written(file) => {
-                self.clones.release(CloneHolder::UndoWrite);
-                self.undo.on_written(*file);
-            }
-            UndoInput::Failed(last, failure) => {
-                self.clones.release(CloneHolder::UndoWrite);
-                self.undo.on_failed(last, failure);
-                if let UndoFailure::CorruptValue(file) = failure {
-                    return Some(Consequence::Corruption(file));
-                }
-            }
-            UndoInput::BarrierPassed(last) => self.checkpoints.on_barrier(last, &mut self.tasks),
         }
         None
     }
@@ -180,16 +166,11 @@ impl Storage {
         }
     }
 
-    /// Moves the tasks for the driver to `tasks` and `undo_tasks`.
-    pub(super) fn take_tasks(
-        &mut self,
-        tasks: &mut Vec<StorageTask>,
-        undo_tasks: &mut Vec<UndoTask>,
-    ) {
+    /// Moves the tasks for the driver to `tasks`.
+    pub(super) fn take_tasks(&mut self, tasks: &mut Vec<StorageTask>) {
         if !self.tasks.is_empty() {
             tasks.append(&mut self.tasks);
         }
-        self.undo.take_tasks(undo_tasks);
     }
 
     /// Forgets what concerns a store that a leader's snapshot has replaced.
@@ -204,19 +185,15 @@ impl Storage {
 
 /// The log.
 impl Storage {
-    /// Begins a checkpoint of `snapshot`, with the write that Raft has just produced. Returns
+    /// Begins a checkpoint with the write that Raft has just produced. Returns
     /// `false` if the driver is busy with another. It then follows that one.
-    pub(super) fn begin_checkpoint(&mut self, state: &State, snapshot: &Snapshot) -> bool {
+    pub(super) fn begin_checkpoint(&mut self) -> bool {
         let replaces_failed = self.checkpoints.holds_clone();
-        if !self.checkpoints.begin(snapshot.meta.last.index) {
+        if !self.checkpoints.begin() {
             return false;
         }
         if !replaces_failed {
             self.clones.register(CloneHolder::Checkpoint);
-        }
-        // The checkpoint lacks the compacted changes, so their undo files must precede it.
-        while self.undo.write(state, self.space.undo_bytes_max(state)) {
-            self.clones.register(CloneHolder::UndoWrite);
         }
         true
     }
@@ -260,7 +237,7 @@ impl Storage {
     }
 }
 
-/// Clones and undo files.
+/// Clones and the journal.
 impl Storage {
     /// Registers a clone of the present store that the driver encodes. The log must not outrun it.
     pub(super) fn register_encoded_clone(&mut self, state: &State, holder: CloneHolder) {
@@ -273,19 +250,30 @@ impl Storage {
         self.pacing.remove(holder);
     }
 
-    /// Gives up the undo history for which there is no time at `wall_clock`, or no space.
-    pub(super) fn trim_undo(&mut self, state: &State, wall_clock: UnixTime) {
-        self.undo.trim(state, wall_clock, self.space.undo_bytes_max(state));
+    /// The oldest revision that must stay in memory for the journal.
+    pub(super) fn pinned_revision(&self, state: &State) -> Option<Revision> {
+        self.checkpoints.pinned_revision(state, &self.undo)
     }
 
-    /// Starts to write an undo file, if one is due.
-    pub(super) fn poll_undo_write(&mut self, state: &State) {
-        if self.clones.allows_new()
-            && self.undo.is_write_due(state)
-            && self.undo.write(state, self.space.undo_bytes_max(state))
-        {
-            self.clones.register(CloneHolder::UndoWrite);
-        }
+    /// Takes note that the store has given up undo history for this `reason`, if it has. Returns
+    /// the last revision of that history.
+    pub(super) fn on_undo_removed(&mut self, state: &State, reason: Removal) -> Option<Revision> {
+        let bytes_before = self.undo.bytes();
+        let until = self.undo.on_removed(state, reason, &mut self.tasks)?;
+        self.space.on_released(state.now, bytes_before.saturating_sub(self.undo.bytes()));
+        Some(until)
+    }
+
+    /// The most bytes that the undo history may take, if it takes more.
+    pub(super) fn undo_excess(&mut self, state: &State) -> Option<u64> {
+        self.undo.measure(state);
+        Some(self.space.undo_bytes_max(state)).filter(|bytes_max| self.undo.bytes() > *bytes_max)
+    }
+
+    /// Asks for the checkpoint that replaces the corrupt journal file with this `number`.
+    pub(super) fn replace_journal(&mut self, number: u64) {
+        self.checkpoints.request_flush();
+        self.tasks.push(StorageTask::ReportCorruptJournal(number));
     }
 }
 
@@ -323,7 +311,7 @@ impl Storage {
 
     pub(super) fn value_status(&self, state: &State) -> ValueStatus {
         let values = state.store.values();
-        let purge = state.store.last_purge().index;
+        let purge = state.store.last_purge();
         ValueStatus {
             cache_bytes: values.cached_bytes(),
             cache_bytes_max: self.cache_bytes_max(state),
@@ -332,8 +320,8 @@ impl Storage {
             misses: self.misses,
             failed_reads: self.failed_reads,
             corrupt_files: values.corrupt_files().count() as u64,
-            is_purging: !self.purge.is_complete(purge),
-            unpurged_bytes: values.files().unpurged_bytes(purge),
+            is_purging: !self.purge.is_complete(purge.index),
+            unpurged_bytes: values.files().unpurged_bytes(purge.revision),
         }
     }
 }

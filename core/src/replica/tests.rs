@@ -2,6 +2,9 @@
 
 mod admission;
 mod excerpt;
+mod fixture;
+mod journal;
+mod leases;
 mod undo;
 mod value_files;
 mod values;

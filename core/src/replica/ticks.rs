@@ -6,7 +6,7 @@
 use crate::api::Write;
 use crate::id::{EntryId, Term};
 use crate::replica::state::State;
-use crate::store::lease::{GAP_MAX, TICK_INTERVAL};
+use crate::store::lease::TICK_INTERVAL;
 use crate::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,6 +26,8 @@ pub(super) struct Ticks {
     /// Whether the node has not seen the lease clock run since its start or since an outage. If it
     /// is elected like that, the whole cluster may have been down.
     suspects_outage: bool,
+    /// When such a node last asked its leader for a tick.
+    requested_at: Instant,
     schedule: Schedule,
 }
 
@@ -35,8 +37,10 @@ struct Schedule {
     term: Term,
     /// The proposals that are not applied yet, with their times.
     in_flight: VecDeque<(EntryId, Instant)>,
-    /// When the next regular tick is due, if there are leases.
-    due: Option<Instant>,
+    /// When the interval before the next regular tick has begun, if there are leases.
+    since: Option<Instant>,
+    /// Whether the leader has ticked in this term, and no follower has asked for a tick since.
+    may_slow_down: bool,
     /// How long the last two ticks took to be applied. One stall does not make slow ticks usual.
     latencies: [Duration; 2],
     /// No lease ends before this time, so that its holder can renew it after a stall. The commands
@@ -46,7 +50,12 @@ struct Schedule {
 
 impl Ticks {
     pub(super) fn new(restored: EntryId) -> Self {
-        Self { restored, suspects_outage: true, schedule: Schedule::default() }
+        Self {
+            restored,
+            suspects_outage: true,
+            requested_at: Instant::default(),
+            schedule: Schedule::default(),
+        }
     }
 
     /// Notes that the node has applied a tick or a renewal of all leases, while it is in `term`.
@@ -67,7 +76,7 @@ impl Ticks {
         let is_stalled = schedule.update(now, state.applied);
         let Some(expiry) = state.store.next_expiry() else {
             *suspects_outage &= !is_current;
-            schedule.due = None;
+            schedule.since = None;
             return None;
         };
         let time = state.raft.inspect().cluster_time(now)?;
@@ -75,7 +84,9 @@ impl Ticks {
         let (write, is_due) = if *suspects_outage {
             (Write::RenewAll, is_idle)
         } else {
-            let due = *schedule.due.get_or_insert(now + TICK_INTERVAL);
+            let interval =
+                if schedule.may_slow_down { state.store.tick_interval() } else { TICK_INTERVAL };
+            let due = *schedule.since.get_or_insert(now) + interval;
             let is_due = now >= due || (is_idle && expiry <= time);
             let is_grace = now < schedule.grace_until && expiry <= time;
             (Write::Tick, is_due && is_current && !is_stalled && !is_grace)
@@ -85,14 +96,33 @@ impl Ticks {
 
     pub(super) fn on_proposed(&mut self, id: EntryId, now: Instant) {
         self.schedule.in_flight.push_back((id, now));
-        self.schedule.due = Some(now + TICK_INTERVAL);
+        self.schedule.since = Some(now);
+        self.schedule.may_slow_down = true;
+    }
+
+    /// Whether a follower should ask its leader for a tick now. One that has just started would
+    /// otherwise suspect an outage for a whole interval, and renew all leases if it were elected.
+    pub(super) fn poll_request(&mut self, state: &State) -> bool {
+        let is_due = self.suspects_outage
+            && state.now >= self.requested_at + TICK_INTERVAL
+            && state.remote_leader().is_some()
+            && state.store.tick_interval() > TICK_INTERVAL;
+        if is_due {
+            self.requested_at = state.now;
+        }
+        is_due
+    }
+
+    /// Makes the next tick follow after the shortest interval.
+    pub(super) fn on_request(&mut self) {
+        self.schedule.may_slow_down = false;
     }
 }
 
 impl Schedule {
     /// Forgets the proposals that are applied. Returns whether the oldest was or is overdue.
     fn update(&mut self, now: Instant, applied: EntryId) -> bool {
-        let timeout = GAP_MAX + 2 * self.latencies[0].min(self.latencies[1]);
+        let timeout = 2 * TICK_INTERVAL + 2 * self.latencies[0].min(self.latencies[1]);
         let Some(&(oldest, at)) = self.in_flight.front() else { return false };
         if now - at > timeout {
             self.grace_until = now + (now - at).min(OUTAGE);

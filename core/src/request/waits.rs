@@ -51,10 +51,9 @@ pub enum Stall {
     /// The log waits for a checkpoint, a snapshot transfer or a backup, whose clone of the store
     /// would otherwise take too much memory.
     Clone,
-    /// The dirty values are at their limit, and a checkpoint is in progress.
+    /// The dirty values or the compacted history are at their limit, and only a checkpoint can free
+    /// them.
     Checkpoint,
-    /// The compacted history is at its limit, and has yet to be written to undo files.
-    Undo,
     /// The compacted history is at its limit, and has yet to be freed.
     Garbage,
     /// The next entry needs a clone of the store, which must be defragmented first.
@@ -65,18 +64,12 @@ pub enum Stall {
 
 impl Stall {
     /// All reasons, in the order of [`Waits::stalled_us`].
-    pub const ALL: [Self; 6] = [
-        Self::Clone,
-        Self::Checkpoint,
-        Self::Undo,
-        Self::Garbage,
-        Self::Defragmentation,
-        Self::Repair,
-    ];
+    pub const ALL: [Self; 5] =
+        [Self::Clone, Self::Checkpoint, Self::Garbage, Self::Defragmentation, Self::Repair];
 
     /// Its name in JSON and in metrics.
     pub fn code(self) -> &'static str {
-        ["clone", "checkpoint", "undo", "garbage", "defragmentation", "repair"][self as usize]
+        ["clone", "checkpoint", "garbage", "defragmentation", "repair"][self as usize]
     }
 
     /// What the node has waited for, and what an operator can do about it.
@@ -87,7 +80,6 @@ impl Stall {
                 "give it more memory or a faster disk",
             ),
             Self::Checkpoint => ("a checkpoint", "give it a faster disk"),
-            Self::Undo => ("its undo files", "give it a faster disk, or set --undo-retention 0"),
             Self::Garbage => ("compacted history to be freed", "give it more memory"),
             Self::Defragmentation => ("its memory to be defragmented", "give it more memory"),
             Self::Repair => {

@@ -44,7 +44,7 @@ impl Store {
         time: ClusterTime,
         command: &Command,
     ) -> Result<(Index, Result<Outcome, Error>), CorruptFile> {
-        self.leases.clock = self.leases.clock.advanced_to(time);
+        self.leases.clock = self.leases.clock_at(time);
         self.stamps.begin(command);
         let Command { session, write, caller, .. } = command;
         let permitted = self.authorize_write(caller, write).map_err(Failure::Auth);
@@ -97,7 +97,7 @@ impl Store {
         tick: &Command,
         revision_max: Revision,
     ) -> bool {
-        let clock = self.leases.clock.advanced_to(time);
+        let clock = self.leases.clock_at(time);
         let expired = self.leases.expired(clock).take(EXPIRIES_MAX);
         let mut ending: Vec<_> = expired.filter(|id| self.leases.keys(*id).any(|_| true)).collect();
         let room = revision_max.0.saturating_sub(self.revision().0);
@@ -131,7 +131,7 @@ impl Store {
             Write::Revoke { id } => charge_lease(*id),
             Write::RevokeOwned(selection) => self.charge_owned(selection, budget),
             Write::Tick => {
-                let expired = self.leases.expired(self.leases.clock.advanced_to(time));
+                let expired = self.leases.expired(self.leases.clock_at(time));
                 expired.take(EXPIRIES_MAX).try_for_each(charge_lease)
             }
             Write::KeepAliveBatch(batch) => budget.spend(batch.ids().len()),

@@ -3,7 +3,6 @@
 use crate::api::{Failure, Item, Key};
 use crate::bytes::Bytes;
 use crate::error::Error;
-use crate::id::Revision;
 use crate::store::version::Version;
 use crate::values::{CorruptFile, Value, ValueId, ValueReader, Values};
 
@@ -36,8 +35,8 @@ pub enum ReadError {
     Failed(Error),
     /// The read needs a larger [`WorkBudget`].
     OverBudget,
-    /// The [undo file](super::undo) that ends with this revision is corrupt or gone.
-    CorruptUndo(Revision),
+    /// The [journal](super::journal) file with this number is corrupt or gone.
+    CorruptJournal(u64),
     /// The read needs a [cold value](crate::values), and its budget does not let it block.
     Cold,
     /// A value cannot be read.
@@ -83,6 +82,19 @@ impl WorkBudget {
         }
     }
 
+    /// A fresh budget like [`WorkBudget::new`], which reads into the buffers of this one.
+    pub(crate) fn renewed(self, work_max: usize) -> Self {
+        Self {
+            reader: Some(self.reader.unwrap_or_default().renewed()),
+            ..Self::in_memory(work_max)
+        }
+    }
+
+    /// Whether the operation may wait for the disk.
+    pub(super) fn may_block(&self) -> bool {
+        self.reader.is_some()
+    }
+
     /// Runs `read` without a limit on its work.
     ///
     /// # Errors
@@ -91,8 +103,7 @@ impl WorkBudget {
     pub fn unlimited<T>(read: impl FnOnce(&mut Self) -> Result<T, ReadError>) -> Result<T, Error> {
         read(&mut Self::new(usize::MAX)).map_err(|error| match error {
             ReadError::Failed(error) => error,
-            ReadError::CorruptUndo(compact_revision) => Error::Compacted { compact_revision },
-            ReadError::CorruptValue(_) => Error::CorruptValue,
+            ReadError::CorruptJournal(_) | ReadError::CorruptValue(_) => Error::CorruptValue,
             ReadError::OverBudget | ReadError::Cold => unreachable!("the budget is unlimited"),
         })
     }

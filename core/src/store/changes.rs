@@ -1,12 +1,12 @@
 //! Reads what has changed in a key range since a revision or a time, and who changed it. The read
-//! continues into the [undo history](super::undo).
+//! continues into the [undo history](super::journal::undo).
 
 use crate::api::{ChangePage, ChangeQuery, Failure, Moment, StampedChange};
 use crate::config::Limits;
 use crate::id::Revision;
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
-use crate::store::undo::{Reader, UndoSource};
+use crate::store::journal::Reader;
 use crate::store::version::{Position, Version};
 use crate::time::UnixTime;
 use crate::values::{CorruptFile, ValueReader};
@@ -89,16 +89,15 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Either end is older than `undo` reaches or in the future, the budget is too small, or an
-    /// undo file is corrupt.
+    /// Either end is older than the undo history or in the future, the budget is too small, or a
+    /// file is corrupt.
     pub fn changes(
         &self,
-        undo: UndoSource<'_>,
         query: &ChangeQuery,
         limits: &Limits,
         budget: &mut WorkBudget,
     ) -> Result<ChangePage, ReadError> {
-        self.read_changes(&mut undo.reader(self), query, limits, budget)
+        self.read_changes(&mut Reader::new(self, limits), query, limits, budget)
     }
 
     /// Like [`Store::changes`], for a store that has freed nothing after revision `pinned`.
@@ -108,7 +107,7 @@ impl Store {
         query: &ChangeQuery,
         budget: &mut WorkBudget,
     ) -> Result<ChangePage, ReadError> {
-        let mut undo = UndoSource::default().reader(self);
+        let mut undo = Reader::new(self, &Limits::default());
         (undo.boundary, undo.oldest) = (pinned, (pinned, self.time_of(pinned)));
         self.read_changes(&mut undo, query, &Limits::default(), budget)
     }
@@ -184,9 +183,7 @@ mod tests {
             let moment = Moment::Time(minute(at));
             let limits = Limits::default();
             let query = ChangeQuery::resolving(&KeyRange::Key("k".into()), moment);
-            let page = WorkBudget::unlimited(|budget| {
-                store.changes(UndoSource::default(), &query, &limits, budget)
-            });
+            let page = WorkBudget::unlimited(|budget| store.changes(&query, &limits, budget));
             moment.exact(&page.unwrap(), minute(6)).ok()
         });
         assert_eq!(found, [None, None, Some(Revision(103)), None]);

@@ -160,6 +160,7 @@ impl Footprint<'_> {
         let large_bytes = self.data_bytes() as u64 - self.index_bytes();
         self.total_bytes() - large_bytes
             + self.store.values.memory_bytes()
+            + self.store.journal_memory_bytes()
             + (self.index_bytes() + self.store.values.cached_bytes()) / 16
             + self.store.mvcc.history().len() as u64 * CHANGE_EXCESS_BYTES
             + self.store.sessions.len() as u64 * SESSION_BYTES
@@ -184,10 +185,5 @@ impl Footprint<'_> {
             Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => 0,
         };
         txn.operations().map(bytes).sum()
-    }
-
-    /// An upper bound on what a checkpoint has to write, apart from rewritten values.
-    pub fn checkpoint_bytes(self) -> u64 {
-        self.index_bytes() + self.store.values.dirty_bytes()
     }
 }

@@ -5,9 +5,13 @@
 //!
 //! Leases run on the *lease clock*, which advances with the timestamps of applied commands and
 //! never faster than real time. It pauses during an election, so a failover extends each
-//! lease by its own duration and no more. While leases exist, the leader proposes a tick every
-//! [`TICK_INTERVAL`]. A longer gap means that it could not accept renewals either (it was paused,
-//! or disks were full), so a gap counts as at most [`GAP_MAX`].
+//! lease by its own duration and no more. While leases exist, the leader proposes a tick at a
+//! certain [interval](Leases::tick_interval). A longer gap means that it could not accept renewals
+//! either (it was paused, or disks were full), so a gap counts as at most two intervals.
+//!
+//! Each tick is a write on every node. The interval is therefore a fraction of the time until the
+//! first lease runs out, and a cluster with only long leases leaves its disks nearly alone (etcd
+//! #3255). An outage can cost a lease only that fraction of what it had left.
 
 mod owners;
 
@@ -19,11 +23,11 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time between two ticks while leases exist.
+/// The shortest interval between two regular ticks.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The most that the lease clock advances between two commands.
-pub const GAP_MAX: Duration = Duration::from_secs(1);
+/// The interval may be this fraction of the time until the first lease runs out.
+const INTERVAL_DIVISOR: u64 = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -49,11 +53,6 @@ impl LeaseClock {
     /// The reading in `ttl` seconds.
     fn after(self, ttl: u64) -> u64 {
         self.now.saturating_add(ttl.saturating_mul(1_000_000))
-    }
-
-    pub(crate) fn advanced_to(self, time: ClusterTime) -> Self {
-        let elapsed = time.0.saturating_sub(self.last_command.0).min(micros(GAP_MAX));
-        Self { now: self.now.saturating_add(elapsed), last_command: time.max(self.last_command) }
     }
 }
 
@@ -176,14 +175,34 @@ impl Leases {
         (*lease == id).then_some(key)
     }
 
+    /// The clock after a command with this timestamp.
+    pub(crate) fn clock_at(&self, time: ClusterTime) -> LeaseClock {
+        let LeaseClock { now, last_command } = self.clock;
+        let mut elapsed = time.0.saturating_sub(last_command.0);
+        // The test saves nearly every command the search for the first lease.
+        if elapsed > 2 * micros(TICK_INTERVAL) {
+            elapsed = elapsed.min(2 * micros(self.tick_interval()));
+        }
+        LeaseClock { now: now.saturating_add(elapsed), last_command: time.max(last_command) }
+    }
+
+    /// How long the leader may go without a tick, counted from the last command.
+    pub(crate) fn tick_interval(&self) -> Duration {
+        let first = self.by_expiry.iter().next();
+        let left = first.map_or(0, |((at, _), ())| at.saturating_sub(self.clock.now));
+        TICK_INTERVAL.max(Duration::from_micros(left / INTERVAL_DIVISOR))
+    }
+
     /// The leases that have run out at `clock`, earliest first.
     pub(crate) fn expired(&self, clock: LeaseClock) -> impl Iterator<Item = LeaseId> {
         self.by_expiry.iter().map_while(move |((at, id), ())| (*at <= clock.now).then_some(*id))
     }
 
-    /// The whole seconds that `lease` has left, allowing for the time since the last command.
-    pub(crate) fn remaining(&self, lease: &Lease) -> u64 {
-        let now = self.clock.now.saturating_add(micros(TICK_INTERVAL));
+    /// The whole seconds that `lease` has left, if the last command was `idle` ago.
+    pub(crate) fn remaining(&self, lease: &Lease, idle: Duration) -> u64 {
+        let passed =
+            if idle > TICK_INTERVAL { idle.min(self.tick_interval()) } else { TICK_INTERVAL };
+        let now = self.clock.now.saturating_add(micros(passed));
         lease.expires_at.saturating_sub(now) / 1_000_000
     }
 

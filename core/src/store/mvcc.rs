@@ -11,6 +11,7 @@
 
 mod defragment;
 mod holes;
+mod references;
 mod search;
 
 use crate::api::{Failure, Key, Stamp};
@@ -135,16 +136,6 @@ impl Mvcc {
         self.first_change_after(revision).map_or(0, |change| self.large_total - change.large_before)
     }
 
-    /// All versions in memory, including garbage. Some appear more than once.
-    pub(crate) fn versions(&self) -> impl Iterator<Item = &Version> {
-        let history = self.history.iter().flat_map(|(_, change)| {
-            // Any later version is in the index, or is the previous one of another change.
-            let new = (change.new.position.revision <= self.floor).then_some(&change.new);
-            new.into_iter().chain(&change.previous)
-        });
-        self.index.iter().map(|(_, newest)| newest).chain(history).map(|version| &**version)
-    }
-
     pub(crate) fn newest_bytes(&self) -> u64 {
         self.newest_bytes
     }
@@ -239,19 +230,13 @@ impl Mvcc {
         self.newest_bytes += change.own_bytes() as u64;
         let replaced = change.previous.clone().filter(|old| old.is_live());
         if let Some(old) = &replaced {
-            self.live_keys -= 1;
-            self.live_bytes -= old.size();
-            self.live_data_bytes -= old.data_bytes();
+            self.uncount_live(Some(old));
             self.freeable_total += old.size() as u64;
-            self.live_large_bytes -= old.large_bytes();
             self.history_large_bytes += old.large_bytes();
             self.large_total += old.large_bytes() as u64;
         }
         if change.new.is_live() {
-            self.live_keys += 1;
-            self.live_bytes += change.new.size();
-            self.live_data_bytes += change.new.data_bytes();
-            self.live_large_bytes += change.new.large_bytes();
+            self.count_live(&change.new);
         }
         self.history_bytes += change.garbage_bytes();
         if change.is_landmark() {
@@ -358,13 +343,77 @@ impl Mvcc {
     /// Adds a version from a snapshot that precedes the retained history. Returns `false` if it is
     /// invalid; the store must then be discarded.
     pub(crate) fn restore_base(&mut self, version: Arc<Version>) -> bool {
-        self.live_large_bytes += version.large_bytes();
-        self.live_keys += 1;
-        self.live_bytes += version.size();
-        self.live_data_bytes += version.data_bytes();
+        self.count_live(&version);
         version.is_live()
             && version.position.revision < self.compacted
             && self.index.insert(version.key.clone(), version).is_none()
+    }
+
+    /// The versions that are visible at the compacted revision and older than it, in any order, and
+    /// then the changes of that revision. Each comes with its [time](Change::time), if it has one.
+    pub(crate) fn compacted_state(&self) -> impl Iterator<Item = (&Version, ClusterTime)> {
+        let changes = |from| self.history.iter_from(&from).map(|(_, change)| change);
+        let replaced = changes(Position::after(self.compacted)).filter_map(Change::replaced);
+        let older = self.index.iter().map(|(_, newest)| &**newest).chain(replaced);
+        let older =
+            older.filter(|version| version.is_live() && version.position.revision < self.compacted);
+        let last = changes(Position::start_of(self.compacted))
+            .take_while(|change| change.new.position.revision == self.compacted);
+        let older = older.map(|version| (version, ClusterTime::default()));
+        older.chain(last.map(|change| (&*change.new, change.time)))
+    }
+
+    /// Replays a version from a journal. One from before the compacted revision leaves no history.
+    /// Returns the stored copy of its key, and the lease of the version that it replaces. Fails if
+    /// it is invalid or out of order; the store must then be discarded.
+    pub(crate) fn replay(
+        &mut self,
+        mut new: Arc<Version>,
+        time: ClusterTime,
+    ) -> Result<(Key, LeaseId), ()> {
+        let revision = new.position.revision;
+        if self.history.last_key().is_some_and(|last| *last >= new.position) {
+            return Err(());
+        }
+        if revision < self.compacted && new.is_live() {
+            self.count_live(&new);
+            let mut key = new.key.clone();
+            let replaced = self.index.insert_with(key.clone(), |stored, _| {
+                key = stored.clone();
+                Arc::make_mut(&mut new).key = key.clone();
+                new
+            });
+            return Ok((key, self.uncount_live(replaced)));
+        }
+        // What the compacted revision has replaced is no longer part of the state.
+        let is_base = |old: &Arc<Version>| old.position.revision < self.compacted;
+        let mut lease = LeaseId::NONE;
+        if revision <= self.compacted && self.index.get(&new.key).is_some_and(is_base) {
+            let replaced = self.index.remove(&new.key);
+            lease = self.uncount_live(replaced);
+        }
+        if revision < self.compacted {
+            return Ok((new.key.clone(), lease));
+        }
+        let (key, replaced) = self.restore_change(new, time)?;
+        Ok((key, replaced.map_or(lease, |old| old.lease)))
+    }
+
+    fn count_live(&mut self, version: &Version) {
+        self.live_keys += 1;
+        self.live_bytes += version.size();
+        self.live_data_bytes += version.data_bytes();
+        self.live_large_bytes += version.large_bytes();
+    }
+
+    /// Undoes [`Mvcc::count_live`] if there is a `version`, and returns its lease.
+    fn uncount_live(&mut self, version: Option<impl AsRef<Version>>) -> LeaseId {
+        let Some(version) = version.as_ref().map(AsRef::as_ref) else { return LeaseId::NONE };
+        self.live_keys -= 1;
+        self.live_bytes -= version.size();
+        self.live_data_bytes -= version.data_bytes();
+        self.live_large_bytes -= version.large_bytes();
+        version.lease
     }
 
     /// Replays a change from a snapshot, with the same result as [`Mvcc::write`].

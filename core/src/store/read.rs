@@ -10,10 +10,11 @@ use crate::error::Error;
 use crate::id::{LeaseId, Revision};
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
+use crate::store::journal::Reader;
 use crate::store::page::Page;
-use crate::store::undo::UndoSource;
 use crate::store::version::{Position, Version};
 use crate::values::{CorruptFile, ValueReader};
+use std::time::Duration;
 
 impl Store {
     pub(crate) fn read_range(
@@ -77,13 +78,12 @@ impl Store {
 
     pub(crate) fn history(
         &self,
-        undo: UndoSource<'_>,
         key: &[u8],
         before: Option<Revision>,
         limits: &Limits,
         budget: &mut WorkBudget,
     ) -> Result<KeyHistory, ReadError> {
-        let mut undo = undo.reader(self);
+        let mut undo = Reader::new(self, limits);
         let oldest = undo.oldest.0;
         let boundary = undo.boundary;
         budget.spend_bytes(key.len())?;
@@ -102,6 +102,7 @@ impl Store {
         let before = before.unwrap_or(Revision(u64::MAX));
         let mut end = before.min(boundary.next());
         let mut has_room = true;
+        let mut has_item = false;
         while let Some(version) = next.filter(|_| has_room) {
             budget.spend(1)?;
             let revision = version.position.revision;
@@ -109,10 +110,11 @@ impl Store {
             let is_oldest = revision <= boundary;
             if revision < before && (version.is_live() || !is_oldest) {
                 (end, has_room) = (end.min(revision), add(version, budget)?);
+                has_item = true;
             }
             next = self.mvcc.previous(version).filter(|_| !is_oldest);
         }
-        let pause = if has_room { undo.versions(key, end, budget, add)? } else { None };
+        let pause = if has_room { undo.versions(key, (end, has_item), budget, add)? } else { None };
         let next = page.items.last().filter(|_| page.is_cut).map(|last| last.mod_revision);
         let next = next.or(pause);
         let compact_revision = self.compact_revision();
@@ -130,6 +132,7 @@ impl Store {
         &self,
         id: LeaseId,
         with_keys: bool,
+        idle: Duration,
         budget: &mut WorkBudget,
     ) -> Result<LeaseInfo, ReadError> {
         let lease = self.leases.get(id).ok_or(Error::LeaseNotFound)?;
@@ -142,7 +145,7 @@ impl Store {
             revision: self.revision(),
             id,
             ttl: lease.ttl,
-            remaining: self.leases.remaining(lease),
+            remaining: self.leases.remaining(lease, idle),
             keys,
         })
     }

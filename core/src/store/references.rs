@@ -1,10 +1,10 @@
-//! Finds the versions that refer to [large values](crate::values), for collection and for repair.
+//! Finds the versions that refer to [large values](crate::values), to verify and repair those.
 
 use crate::api::Key;
 use crate::store::Store;
 use crate::store::budget::WorkBudget;
 use crate::store::version::{Position, Version};
-use crate::values::{Handle, LiveValues, Value, ValueReader};
+use crate::values::{CorruptFile, Handle, Value, ValueReader};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
@@ -24,12 +24,24 @@ pub(crate) struct NamedValue {
 }
 
 impl Store {
-    /// The large values that any version refers to. Visits every version.
+    /// Reads every large value that a version refers to, unless it is in memory. Blocks.
     ///
-    /// Any other value is dead in every later state too, because only a put can reuse a value, and
-    /// only the current one of its key. A flush can therefore work on a clone of the store.
-    pub fn live_values(&self) -> LiveValues {
-        LiveValues::new(self.mvcc.versions().filter_map(Version::handle))
+    /// # Errors
+    ///
+    /// One of them is in a corrupt file.
+    pub fn verify_values(&self) -> Result<(), CorruptFile> {
+        self.values.verify(self.mvcc.references())
+    }
+
+    /// Checks the counts of the value files against a walk over all keys, right after the store has
+    /// [written](Store::write_files) its files or was loaded. Returns the length of the values in
+    /// them that the counts show to be unneeded.
+    ///
+    /// # Errors
+    ///
+    /// The number of a file whose count is wrong.
+    pub fn audit_value_files(&self) -> Result<u64, u64> {
+        self.values.audit(self.mvcc.current_references())
     }
 
     /// Names the live values that `is_selected` holds for, in the order of their numbers.

@@ -5,6 +5,7 @@ use crate::api::{Backups, Item, Key, Stamp, TTL_MAX, TTL_MIN};
 use crate::bytes::Bytes;
 use crate::id::{Incarnation, LeaseId, Revision};
 use crate::store::auth::Auth;
+use crate::store::journal::Journal;
 use crate::store::version::{Position, Version};
 use crate::store::{Purge, Store};
 use crate::time::ClusterTime;
@@ -34,7 +35,7 @@ impl Store {
         let revision =
             self.revision().0.checked_add(bump).filter(|bumped| *bumped <= REVISION_MAX / 2)?;
         if bump > 0 {
-            self.mvcc.skip_to(Revision(revision));
+            self.skip_to(Revision(revision));
             // The new history need not inherit the mistake of a clock that was far ahead.
             self.stamps.current.time = self.stamps.proposed_at;
         }
@@ -50,7 +51,7 @@ impl Store {
     /// lost, this deletes the keys whose current value is, and compacts the whole history. Returns
     /// those keys, or `None` if nothing is lost.
     pub fn delete_unreadable_keys(&mut self) -> Option<Vec<Bytes>> {
-        self.values.verify(&self.live_values()).err()?;
+        self.verify_values().err()?;
         let mut reader = ValueReader::default();
         let mut is_lost = |version: &Version| self.item_of(version, &mut reader).is_err();
         let lost = self.mvcc.index().iter().filter(|(_, newest)| is_lost(newest));
@@ -60,8 +61,15 @@ impl Store {
         }
         self.mvcc.commit();
         // The changes of the compacted revision would stay, and may have a lost value too.
-        self.mvcc.skip_to(self.revision().next());
+        self.skip_to(self.revision().next());
         Some(keys.iter().map(Key::to_bytes).collect())
+    }
+
+    /// Advances to the later `revision` without any change, and compacts there. No journal can
+    /// record that, so the next checkpoint starts a new one.
+    fn skip_to(&mut self, revision: Revision) {
+        self.mvcc.skip_to(revision);
+        self.journal = Journal::default();
     }
 
     /// Replaces the key that signs tokens with a placeholder, for a backup.

@@ -134,6 +134,18 @@ impl Sessions {
         sessions.map(|(client, known)| (*client, known))
     }
 
+    pub(crate) fn by_client(&self) -> &CowMap<ClientId, CachedResponse> {
+        &self.by_client
+    }
+
+    /// Adds, replaces or removes a session, as a journal says.
+    pub(crate) fn restore(&mut self, client: ClientId, response: Option<CachedResponse>) {
+        match response {
+            Some(response) => self.by_client.insert(client, response),
+            None => self.by_client.remove(&client),
+        };
+    }
+
     /// Appends a session. Returns `false` if `client` is out of order, or if the session should
     /// have been evicted.
     pub(crate) fn push(&mut self, client: ClientId, response: CachedResponse) -> bool {

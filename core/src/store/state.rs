@@ -167,7 +167,8 @@ pub(crate) enum Cursor {
 }
 
 impl Cursor {
-    fn precedes_keys(&self) -> bool {
+    /// Whether only limits and other settings come up to here. A local snapshot has no other parts.
+    pub(crate) fn precedes_keys(&self) -> bool {
         *self < Self::Key(Key::new(&[]))
     }
 }
@@ -351,10 +352,10 @@ impl Store {
         true
     }
 
-    /// Interns the value of a version from a snapshot. Returns `false` if it has a handle that
-    /// refers to no file.
+    /// Interns the value of a version from a snapshot. Returns `false` if it has a handle, which
+    /// means nothing outside its node.
     fn restore_value(&mut self, version: &mut Arc<Version>) -> bool {
-        let is_valid = version.handle().is_none_or(|handle| self.values.files().covers(handle));
+        let is_valid = version.handle().is_none();
         let value = &mut Arc::make_mut(version).value;
         *value = value.take().map(|value| self.values.intern(value));
         is_valid
@@ -488,6 +489,11 @@ impl Builder {
     fn push_base(&mut self, mut version: Arc<Version>) -> bool {
         self.store.leases.move_key(&version.key, LeaseId::NONE, version.lease);
         self.store.restore_value(&mut version) && self.store.mvcc.restore_base(version)
+    }
+
+    /// Whether the parts so far [precede the keys](Cursor::precedes_keys).
+    pub(crate) fn precedes_keys(&self) -> bool {
+        self.last.precedes_keys()
     }
 
     pub(crate) fn settings(&self) -> Settings {

@@ -158,6 +158,22 @@ impl Change {
         self.replaced().map_or(0, Version::large_bytes)
     }
 
+    /// The large value that this change has replaced, if any, and the revision at which that
+    /// [dies](crate::values). Only consecutive versions of a key share a value.
+    ///
+    /// An imported history can change a key twice in a revision. A watch that starts there sees
+    /// both versions, so the first lives until the next revision.
+    pub(super) fn death(&self) -> Option<(Revision, Handle)> {
+        let old = self.replaced()?;
+        let handle = old.handle().filter(|handle| self.new.handle() != Some(*handle))?;
+        Some((self.new.position.revision.max(old.position.revision.next()), handle))
+    }
+
+    /// The memory that this change adds, without a large value.
+    pub(super) fn added_bytes(&self) -> usize {
+        CHANGE_BYTES + self.new.size() - self.new.large_bytes()
+    }
+
     pub(super) fn creates_or_deletes(&self) -> bool {
         self.new.is_live() != self.previous.as_ref().is_some_and(|old| old.is_live())
     }

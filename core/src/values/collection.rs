@@ -1,176 +1,153 @@
-//! Chooses the files that a flush drops or rewrites, to reclaim the space of dead values.
+//! Chooses the files that a checkpoint rewrites, to reclaim the space of dead values.
 //!
-//! A file without live values is dropped, which costs nothing. The others are cut into runs of
-//! adjacent files whose live values would fit into one file. A run is rewritten if
+//! A file without needed values is dropped, which costs nothing, and most files end that way. A
+//! rewrite is what makes a value reach the disk a third time, so a file is rewritten only if
 //!
-//! - more than half of its bytes are dead, so that the rewrite frees more than it writes;
-//! - it has many small files, which are then merged;
+//! - at most a quarter of it is needed, and waiting would not shrink that much further;
+//! - more than half of it is dead, and the same is true of all files together;
+//! - it is one of many small files in a row, which are then merged;
 //! - it has a dead value from before a purge; or
 //! - it is a corrupt file whose lost values all have copies.
 //!
-//! The last two are *urgent*, and go first. One flush rewrites a bounded number of bytes, so that a
-//! checkpoint takes a bounded time, and leaves the rest to the next one.
+//! The last two are *urgent*, and go first. The choice needs only the [counts](super::usage) of the
+//! files. The rewrites themselves have to find the needed values by visiting all keys, so the
+//! others wait until they gain enough to pay for that. One checkpoint rewrites a bounded number of
+//! bytes, so that it takes a bounded time, and leaves the rest to the next one.
 
-use crate::id::Index;
-use crate::values::file::{CorruptFile, ValueFile};
+use crate::id::Revision;
+use crate::values::file::ValueFile;
+use crate::values::file_set::FileSet;
 use crate::values::repair::Repairs;
-use crate::values::value::{Handle, total_bytes};
-use std::collections::BTreeSet;
+use crate::values::usage::{LEAST_DIVISOR, Usage};
+use std::ops::Range;
 
-/// Adjacent files that would fit into one are merged once there are this many.
+/// A file is small if it has less than this fraction of the usual size.
+const SMALL_DIVISOR: u64 = 16;
+
+/// Small files are merged once there are this many in a row.
 const MERGED_FILES_MIN: usize = 8;
 
-/// What a flush may and must collect.
+/// What a checkpoint may and must collect.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Collection {
-    /// The files must lose every value that is dead, unless they have been cleared since the purge
-    /// at this index. 0 stands for no purge.
-    pub(crate) purge: Index,
+    /// The files must lose every value that has died up to this revision, once the horizon allows.
+    pub(crate) purge: Revision,
+    /// How many bytes the rewrites must gain to pay for finding the needed values.
+    pub(crate) search_bytes: u64,
     /// For how many bytes of rewritten values the disk has room.
     pub(crate) room_bytes: u64,
-    /// How many bytes the urgent rewrites may take, if that is more than usual.
-    pub(crate) urgent_bytes: u64,
+    /// How many bytes one checkpoint should rewrite at most.
+    pub(crate) usual_bytes: u64,
 }
 
-/// A file with its live values.
-pub(super) struct Usage<'a> {
-    pub(super) file: &'a ValueFile,
-    live: &'a [Handle],
-    live_bytes: u64,
-}
-
-impl Usage<'_> {
-    fn dead_bytes(&self) -> u64 {
-        self.file.entry.value_bytes.saturating_sub(self.live_bytes)
-    }
-}
-
-/// Divides the `live` values among the `files`. Both ascend.
-pub(super) fn usages<'a>(files: &'a [ValueFile], mut live: &'a [Handle]) -> Vec<Usage<'a>> {
-    let mut usages = Vec::with_capacity(files.len());
-    // A file's range ends where the next one's begins, so the last file takes its share first.
-    for file in files.iter().rev() {
-        let count_before = live.partition_point(|handle| handle.id < file.entry.first);
-        let (before, own) = live.split_at(count_before);
-        usages.push(Usage { file, live: own, live_bytes: total_bytes(own) });
-        live = before;
-    }
-    usages.reverse();
-    usages
-}
-
-/// A run of adjacent files, to be replaced by a file that has only their live values.
+/// A run of adjacent files, to be replaced by a file that has only their needed values.
+#[derive(Debug)]
 pub(super) struct Rewrite {
-    /// The numbers of the files that have live values.
-    files: Vec<u64>,
-    pub(super) live: Vec<Handle>,
-    live_bytes: u64,
+    /// The indexes of the files in their set.
+    pub(super) files: Range<usize>,
+    /// An upper bound on the needed values.
+    needed_bytes: u64,
+    /// What the rewrite gains, in bytes: the dead values, and an allowance for each file less.
+    pub(super) gained_bytes: u64,
     is_urgent: bool,
-}
-
-impl Rewrite {
-    /// The rewrite of `run`, if it is worth one. `is_urgent` says which files must be rewritten.
-    fn of(run: &[Usage<'_>], is_urgent: impl Fn(&Usage<'_>) -> bool) -> Option<Self> {
-        // A file without live values is dropped anyway.
-        let used = || run.iter().filter(|usage| usage.live_bytes > 0);
-        let live_bytes: u64 = used().map(|usage| usage.live_bytes).sum();
-        let dead_bytes: u64 = used().map(Usage::dead_bytes).sum();
-        let is_urgent = used().any(is_urgent);
-        let is_worth_it = dead_bytes > live_bytes || used().count() >= MERGED_FILES_MIN;
-        (is_urgent || is_worth_it).then(|| Self {
-            files: used().map(|usage| usage.file.entry.number).collect(),
-            live: used().flat_map(|usage| usage.live).copied().collect(),
-            live_bytes,
-            is_urgent,
-        })
-    }
 }
 
 /// All rewrites that are due: the urgent ones first, and among those alike, the cheapest. A new
 /// file takes values of up to `file_bytes`.
 pub(super) fn rewrites(
-    usages: &[Usage<'_>],
+    set: &FileSet,
     repairs: &Repairs,
-    purge: Index,
+    collection: Collection,
     file_bytes: u64,
 ) -> Vec<Rewrite> {
-    let is_intact = |usage: &Usage<'_>| !repairs.is_corrupt(usage.file.entry.number);
-    let needs_purge = |usage: &Usage<'_>| usage.file.entry.purged < purge && usage.dead_bytes() > 0;
-    let mut rewrites = Vec::new();
-    let mut rest = usages;
-    while let Some(first) = rest.first() {
-        let intact = rest.iter().take_while(|usage| is_intact(usage));
-        let (run, after) = rest.split_at(count_fitting(intact, file_bytes).max(1));
-        rest = after;
-        if is_intact(first) {
-            rewrites.extend(Rewrite::of(run, needs_purge));
-        } else if repairs.is_complete(first.file.entry.number) {
-            rewrites.extend(Rewrite::of(run, |_| true));
+    let horizon = set.horizon();
+    let needed_bytes = |file: &ValueFile| file.usage.needed_bytes(horizon);
+    let is_mostly_dead = 2 * set.list().iter().map(needed_bytes).sum::<u64>() < set.value_bytes();
+    let is_merged = merged_files(set, file_bytes / SMALL_DIVISOR);
+
+    let mut rewrites: Vec<Rewrite> = Vec::new();
+    for (index, file) in set.list().iter().enumerate() {
+        let is_corrupt = repairs.is_corrupt(file.number());
+        if is_corrupt && !repairs.is_complete(file.number()) {
+            continue;
+        }
+        let needs_purge =
+            collection.purge <= horizon && file.usage.has_death_until(collection.purge);
+        let is_urgent = is_corrupt || needs_purge;
+        if !(is_urgent || is_merged[index] || is_sparse(&file.usage, horizon, is_mostly_dead)) {
+            continue;
+        }
+        let needed_bytes = needed_bytes(file);
+        let gained_bytes = file.usage.total_bytes.saturating_sub(needed_bytes);
+        match rewrites.last_mut() {
+            Some(run)
+                if run.files.end == index && run.needed_bytes + needed_bytes <= file_bytes =>
+            {
+                run.files.end += 1;
+                run.needed_bytes += needed_bytes;
+                run.gained_bytes += gained_bytes + file_bytes / SMALL_DIVISOR;
+                run.is_urgent |= is_urgent;
+            }
+            _ => {
+                let files = index..index + 1;
+                rewrites.push(Rewrite { files, needed_bytes, gained_bytes, is_urgent });
+            }
         }
     }
-    rewrites.sort_by_key(|rewrite| (!rewrite.is_urgent, rewrite.live_bytes));
+
+    let gained_bytes: u64 = rewrites.iter().map(|rewrite| rewrite.gained_bytes).sum();
+    if gained_bytes < collection.search_bytes {
+        rewrites.retain(|rewrite| rewrite.is_urgent);
+    }
+    rewrites.sort_by_key(|rewrite| (!rewrite.is_urgent, rewrite.needed_bytes));
     rewrites
 }
 
-/// How many of the first `usages` have live values of at most `bytes_max` in all.
-fn count_fitting<'a>(usages: impl Iterator<Item = &'a Usage<'a>>, bytes_max: u64) -> usize {
-    let mut bytes = 0;
-    let fitting = usages.take_while(|usage| {
-        bytes += usage.live_bytes;
-        bytes <= bytes_max
-    });
-    fitting.count()
+/// Whether so little of a file is needed that it should be rewritten.
+///
+/// Rewriting a quarter adds at most a third to the bytes that reach the value files. But the
+/// horizon will pass the values that have died already, so it is better to wait for that.
+fn is_sparse(usage: &Usage, horizon: Revision, are_all_files_mostly_dead: bool) -> bool {
+    let Usage { total_bytes, current_bytes, .. } = *usage;
+    let needed_bytes = usage.needed_bytes(horizon);
+    let is_settled = current_bytes > 0
+        && needed_bytes <= current_bytes.saturating_mul(4).max(total_bytes / LEAST_DIVISOR);
+    (is_settled && needed_bytes <= total_bytes / 4)
+        || (are_all_files_mostly_dead && needed_bytes.saturating_mul(2) < total_bytes)
 }
 
-/// What the rewrites of one flush have done so far.
-#[derive(Default)]
-pub(super) struct Outcome {
-    /// The numbers of the files that have been rewritten.
-    replaced: BTreeSet<u64>,
-    rewritten_bytes: u64,
-    /// Whether there are rewrites left that the next flush will have room for.
-    pub(super) is_postponed: bool,
-    /// A file that could not be rewritten, because it has turned out to be corrupt.
-    pub(super) corruption: Option<CorruptFile>,
-}
-
-impl Outcome {
-    /// Whether `rewrite` still fits into a flush that may rewrite `usual_bytes`. The first one may
-    /// exceed those, because it could otherwise never happen.
-    pub(super) fn has_room_for(
-        &self,
-        rewrite: &Rewrite,
-        usual_bytes: u64,
-        collection: Collection,
-    ) -> bool {
-        let urgent_bytes = if rewrite.is_urgent { collection.urgent_bytes } else { 0 };
-        let bytes_max = usual_bytes.max(urgent_bytes).max(rewrite.live_bytes);
-        self.rewritten_bytes + rewrite.live_bytes <= bytes_max.min(collection.room_bytes)
-    }
-
-    pub(super) fn add(&mut self, rewrite: Rewrite) {
-        self.replaced.extend(rewrite.files);
-        self.rewritten_bytes += rewrite.live_bytes;
-    }
-
-    /// Leaves the remaining rewrites undone. If the disk had room for none, another flush right
-    /// away would do no better.
-    pub(super) fn postpone_rest(&mut self) {
-        self.is_postponed = self.rewritten_bytes > 0;
-    }
-
-    /// Whether an old file stays as it is.
-    pub(super) fn keeps(&self, usage: &Usage<'_>) -> bool {
-        !usage.live.is_empty() && !self.replaced.contains(&usage.file.entry.number)
-    }
-}
-
-/// Records that `purge` is done with those of the `files` that have only `live` values.
-pub(super) fn mark_purged(files: &mut [ValueFile], live: &[Handle], purge: Index) {
-    let dead_bytes: Vec<u64> = usages(files, live).iter().map(Usage::dead_bytes).collect();
-    for (file, dead_bytes) in files.iter_mut().zip(dead_bytes) {
-        if dead_bytes == 0 {
-            file.entry.purged = file.entry.purged.max(purge);
+/// For each file, whether it should be merged with its neighbours.
+///
+/// A merge at least doubles the size of the file that a value is in, so a value is copied only a
+/// few times. A file whose values are mostly kept for the undo history will shrink by itself.
+fn merged_files(set: &FileSet, small_bytes_max: u64) -> Vec<bool> {
+    let needed_bytes = |file: &ValueFile| file.usage.needed_bytes(set.horizon());
+    let is_small = |file: &ValueFile| {
+        needed_bytes(file) <= small_bytes_max.min(file.usage.current_bytes.saturating_mul(2))
+    };
+    let mut is_merged = vec![false; set.list().len()];
+    for (first, files) in set.list().windows(MERGED_FILES_MIN).enumerate() {
+        if files.iter().all(is_small) {
+            let bytes: u64 = files.iter().map(needed_bytes).sum();
+            if files.iter().all(|file| needed_bytes(file) <= bytes / 2) {
+                is_merged[first..first + MERGED_FILES_MIN].fill(true);
+            }
         }
     }
+    is_merged
+}
+
+/// Keeps as many of the first `rewrites` as one checkpoint should do. Returns whether it leaves
+/// some to the next checkpoint, which is of no use if the disk has room for none.
+pub(super) fn limit(rewrites: &mut Vec<Rewrite>, collection: Collection) -> bool {
+    let mut bytes = 0;
+    let fitting = rewrites.iter().take_while(|rewrite| {
+        bytes += rewrite.needed_bytes;
+        // The first one may exceed the usual bytes, because it could otherwise never happen.
+        bytes <= collection.usual_bytes.max(rewrite.needed_bytes).min(collection.room_bytes)
+    });
+    let count = fitting.count();
+    let is_postponed = (1..rewrites.len()).contains(&count);
+    rewrites.truncate(count);
+    is_postponed
 }

@@ -3,18 +3,26 @@
 use crate::binary;
 use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace};
 use crate::bytes::Bytes;
-use crate::id::Index;
-use crate::values::directory::{SharedFile, ValueDirectory};
-use crate::values::value::{Handle, ValueId, total_bytes};
+use crate::files::{Directory, File, FileEntry, FileKind};
+use crate::values::usage::Usage;
+use crate::values::value::{Handle, Reference, ValueId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The most values in a block. Reading one decompresses them all.
 const BLOCK_VALUES_MAX: usize = 32;
 
-/// How many blocks a reader keeps. Writing undo files alternates between two places.
-const KEPT_BLOCKS: usize = 2;
+/// Values that do not compress gain nothing from sharing a block, so theirs take only this fraction
+/// of the usual size.
+const RAW_BLOCK_DIVISOR: usize = 8;
+
+/// How many blocks a page lists. It then takes about 500 bytes.
+const PAGE_BLOCKS: usize = 32;
+
+/// A reader frees a buffer that has grown beyond this many bytes.
+const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// A value cannot be read, because its file does not have what was written to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,193 +54,267 @@ impl From<NoSpace> for WriteError {
     }
 }
 
-/// What a manifest says about a file.
+/// What a manifest says about a value file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FileEntry {
-    pub(super) number: u64,
-    /// The number of its first value.
+pub(super) struct ValueFileEntry {
+    file: FileEntry,
     pub(super) first: ValueId,
-    /// The length of the file in bytes.
-    pub(super) length: u64,
-    /// The total length of its values before compression.
-    pub(super) value_bytes: u64,
-    /// The latest purge after which the file is known to have no value from before that is dead.
-    pub(super) purged: Index,
-    /// The block that holds the [`Table`].
-    table: Block,
+    usage: Usage,
 }
 
-/// The blocks of a file, each with the number of its first value.
-type Table = [(ValueId, Block)];
+/// Refers to blocks, each with the number of the first value below it. A file's table lists its
+/// pages in this way, and a page some blocks of values.
+type Listing = Vec<(ValueId, Block)>;
 
 /// An open value file.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct ValueFile {
-    pub(super) entry: FileEntry,
-    pub(super) content: SharedFile,
+    pub(super) file: File,
+    /// None of its values has a lower number.
+    pub(super) first: ValueId,
+    pub(super) usage: Usage,
     /// Empty if the table is unreadable.
-    blocks: Arc<Table>,
+    pages: Arc<[(ValueId, Block)]>,
 }
 
 impl ValueFile {
-    pub(super) fn open(entry: FileEntry, directory: &dyn ValueDirectory) -> Self {
-        let content = directory.open(entry.number);
-        let blocks: Vec<_> = entry.table.decode(&*content).unwrap_or_default();
-        Self { entry, content, blocks: blocks.into() }
+    /// Reads the table of a file. Blocks.
+    pub(super) fn open(entry: ValueFileEntry, directory: &dyn Directory) -> Self {
+        let file = File::open(FileKind::Values, entry.file, directory);
+        let pages: Listing = file.table().unwrap_or_default();
+        Self { file, first: entry.first, usage: entry.usage, pages: pages.into() }
     }
 
-    /// Writes a file with the values of `handles`, which ascend. `read` supplies their bytes, and a
-    /// block takes values of up to `block_bytes`.
+    /// Writes a file with the values of `references`, whose numbers ascend. `read` supplies their
+    /// bytes, or `None` for one to leave out. A block takes values of up to `block_bytes`.
     pub(super) fn write(
-        handles: &[Handle],
+        references: &[Reference],
         block_bytes: usize,
-        directory: &mut dyn ValueDirectory,
-        mut read: impl FnMut(Handle) -> Result<Bytes, CorruptFile>,
+        directory: &mut dyn Directory,
+        mut read: impl FnMut(Reference) -> Result<Option<Bytes>, CorruptFile>,
     ) -> Result<Self, WriteError> {
-        let mut layout = Err(WriteError::NoSpace);
-        let mut compressed_bytes = 0;
-        let created = directory.create(&mut |sink| {
-            let mut writer = BlockWriter::new(sink, u64::MAX);
-            layout = Layout::write(handles, block_bytes, &mut writer, &mut read);
-            compressed_bytes = writer.compressed_bytes();
-            // Any error makes the directory discard the file, and `layout` has the real one.
-            if layout.is_ok() { Ok(()) } else { Err(NoSpace) }
-        });
-        directory.on_compressed(compressed_bytes);
-        let Layout { blocks, table, length } = layout?;
-        let (number, content) = created?;
-        let entry = FileEntry {
-            number,
-            first: handles[0].id,
-            length,
-            value_bytes: total_bytes(handles),
-            purged: Index(0),
-            table,
-        };
-        Ok(Self { entry, content, blocks: blocks.into() })
+        let mut total_bytes = 0;
+        let mut deaths = Vec::new();
+        let (file, pages) = File::create(FileKind::Values, directory, |writer| {
+            let mut layout = Layout::default();
+            for group in split(references, block_bytes as u64, BLOCK_VALUES_MAX) {
+                for reference in group {
+                    let Some(bytes) = read(*reference).map_err(WriteError::Corrupt)? else {
+                        continue;
+                    };
+                    layout.add_value(reference.handle.id, &bytes);
+                    total_bytes += bytes.len() as u64;
+                    deaths.extend(reference.death.map(|death| (death, bytes.len() as u64)));
+                }
+                layout.write_values(block_bytes / RAW_BLOCK_DIVISOR, writer)?;
+            }
+            layout.write_page(writer)?;
+            Ok::<Listing, WriteError>(layout.pages)
+        })?;
+
+        let mut usage = Usage::new(total_bytes);
+        deaths.sort_unstable();
+        deaths.into_iter().for_each(|(death, bytes)| usage.on_death(bytes, death));
+        Ok(Self { file, first: references[0].handle.id, usage, pages: pages.into() })
+    }
+
+    pub(super) fn number(&self) -> u64 {
+        self.file.entry.number
+    }
+
+    pub(super) fn entry(&self) -> ValueFileEntry {
+        ValueFileEntry { file: self.file.entry, first: self.first, usage: self.usage }
     }
 
     pub(super) fn is_open(&self) -> bool {
-        !self.blocks.is_empty()
+        !self.pages.is_empty()
     }
 
     pub(super) fn corruption(&self) -> CorruptFile {
-        CorruptFile { file: self.entry.number }
+        CorruptFile { file: self.number() }
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
-        (size_of::<Self>() + size_of_val(&*self.blocks)) as u64
-    }
-
-    /// All blocks in the order of their offsets, including the table.
-    pub(super) fn all_blocks(&self) -> impl Iterator<Item = Block> {
-        self.blocks.iter().map(|(_, block)| *block).chain([self.entry.table])
+        (size_of::<Self>() + size_of_val(&*self.pages)) as u64
     }
 }
-
-impl PartialEq for ValueFile {
-    fn eq(&self, other: &Self) -> bool {
-        self.entry == other.entry
-    }
-}
-
-impl Eq for ValueFile {}
 
 impl fmt::Debug for ValueFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.entry.fmt(f)
+        self.entry().fmt(f)
     }
 }
 
-/// Where the blocks of a new file are.
+/// The parts of a new file that are not written yet.
+#[derive(Default)]
 struct Layout {
-    blocks: Vec<(ValueId, Block)>,
-    table: Block,
-    /// The length of the file in bytes.
-    length: u64,
+    /// Values, each after its number and its length.
+    values: Vec<u8>,
+    /// The number of each of them, and where it is in `values`.
+    places: Vec<(ValueId, Range<usize>)>,
+    blocks: Listing,
+    pages: Listing,
 }
 
 impl Layout {
-    /// Writes the blocks of values, and then their table. In a block, each value follows the
-    /// distance of its number from that of the first.
-    fn write(
-        handles: &[Handle],
-        block_bytes: usize,
+    fn add_value(&mut self, id: ValueId, bytes: &Bytes) {
+        let start = self.values.len();
+        binary::append(&(id, bytes), &mut self.values);
+        self.places.push((id, start..self.values.len()));
+    }
+
+    /// Writes the values as one compressed block, or else as raw blocks of up to `raw_bytes_max`. A
+    /// longer value is alone in its block.
+    fn write_values(
+        &mut self,
+        raw_bytes_max: usize,
         writer: &mut BlockWriter<'_>,
-        mut read: impl FnMut(Handle) -> Result<Bytes, CorruptFile>,
-    ) -> Result<Self, WriteError> {
-        let mut blocks = Vec::new();
-        let mut raw = Vec::new();
-        for group in split(handles, block_bytes as u64, BLOCK_VALUES_MAX) {
-            let first = group[0].id;
-            raw.clear();
-            for handle in group {
-                let bytes = read(*handle).map_err(WriteError::Corrupt)?;
-                binary::append(&(handle.id - first, bytes), &mut raw);
+    ) -> Result<(), NoSpace> {
+        let Some((first, _)) = self.places.first() else { return Ok(()) };
+        if let Some(block) = writer.write_compressed(&self.values)? {
+            self.blocks.push((*first, block));
+        } else {
+            let mut rest = &self.places[..];
+            while let Some((first, Range { start, .. })) = rest.first() {
+                let count = rest.partition_point(|(_, place)| place.end - start <= raw_bytes_max);
+                let (own, later) = rest.split_at(count.max(1));
+                let end = own[own.len() - 1].1.end;
+                self.blocks.push((*first, writer.write_raw(&self.values[*start..end])?));
+                rest = later;
             }
-            blocks.push((first, writer.write(&raw)?));
         }
-        let table = writer.write(&binary::encode(&[], &blocks))?;
-        Ok(Self { blocks, table, length: writer.length() })
+        self.values.clear();
+        self.places.clear();
+        if self.blocks.len() >= PAGE_BLOCKS { self.write_page(writer) } else { Ok(()) }
+    }
+
+    fn write_page(&mut self, writer: &mut BlockWriter<'_>) -> Result<(), NoSpace> {
+        if let Some((first, _)) = self.blocks.first() {
+            self.pages.push((*first, writer.write_raw(&binary::encode(&[], &self.blocks))?));
+            self.blocks.clear();
+        }
+        Ok(())
     }
 }
 
-/// Splits `handles` into runs of up to `bytes_max` and `count_max`. A longer value is alone.
+/// Splits `references` into runs of up to `bytes_max` and `count_max`. A longer value is alone.
 pub(super) fn split(
-    mut handles: &[Handle],
+    mut references: &[Reference],
     bytes_max: u64,
     count_max: usize,
-) -> impl Iterator<Item = &[Handle]> {
+) -> impl Iterator<Item = &[Reference]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
-        let fitting = handles.iter().take(count_max).take_while(|handle| {
-            bytes += u64::from(handle.length);
+        let fitting = references.iter().take(count_max).take_while(|reference| {
+            bytes += u64::from(reference.handle.length);
             bytes <= bytes_max
         });
         let count = fitting.count().max(1);
-        handles.split_off(..count)
+        references.split_off(..count)
     })
 }
 
-/// Reads cold values for one operation. It keeps the last blocks, because values that were written
-/// together are often read together.
+/// Reads cold values. It keeps its last page and blocks, because values that were written together
+/// are often read together, and it reuses their memory for the next ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ValueReader {
-    /// The number of the file, the index of the block, and its content. The latest is last.
-    blocks: Vec<((u64, usize), Vec<u8>)>,
+    page: Kept,
+    /// The latest first. A watch alternates between new values and previous ones.
+    blocks: [Kept; 2],
+    compressed: Vec<u8>,
     /// How many values were read.
     pub(crate) values: u64,
-    /// How many bytes were decompressed for them.
+    /// The total length of the blocks that were read for them.
     pub(crate) block_bytes: usize,
 }
 
-impl ValueReader {
-    pub(super) fn read(&mut self, file: &ValueFile, handle: Handle) -> Result<Bytes, Corrupt> {
-        let count = file.blocks.partition_point(|(first, _)| *first <= handle.id);
-        let index = count.checked_sub(1).ok_or(Corrupt)?;
-        let (first, block) = file.blocks[index];
-        let name = (file.entry.number, index);
-        let raw = match self.blocks.iter().position(|(kept, _)| *kept == name) {
-            Some(position) => self.blocks.remove(position).1,
-            None => block.read(&*file.content).inspect(|raw| self.block_bytes += raw.len())?,
-        };
-        let bytes = find(&raw, handle.id - first).filter(|bytes| handle.matches(bytes));
-        let bytes = bytes.map(Bytes::copy_from_slice).ok_or(Corrupt)?;
-        // A block that has little else is not worth its memory.
-        if bytes.len() < raw.len() - raw.len() / 8 {
-            self.blocks.drain(..self.blocks.len().saturating_sub(KEPT_BLOCKS - 1));
-            self.blocks.push((name, raw));
-        }
-        self.values += 1;
-        Ok(bytes)
+/// The content of a page or a block.
+#[derive(Clone, Debug, Default)]
+struct Kept {
+    /// The number of its file.
+    file: u64,
+    /// The numbers of the values that belong in it. Empty if it has no valid content.
+    ids: Range<ValueId>,
+    content: Vec<u8>,
+}
+
+impl Kept {
+    fn has(&self, file: &ValueFile, id: ValueId) -> bool {
+        self.file == file.number() && self.ids.contains(&id)
+    }
+
+    fn load(
+        &mut self,
+        file: &ValueFile,
+        (ids, block): (Range<ValueId>, Block),
+        compressed: &mut Vec<u8>,
+    ) -> Result<(), Corrupt> {
+        self.ids = Range::default();
+        block.read(&*file.file.content, &mut self.content, compressed)?;
+        self.file = file.number();
+        self.ids = ids;
+        Ok(())
     }
 }
 
-/// The value in a block whose number exceeds that of the first one by `distance`.
-fn find(mut block: &[u8], distance: u64) -> Option<&[u8]> {
+impl ValueReader {
+    /// This reader with its counts at 0.
+    pub(crate) fn renewed(self) -> Self {
+        Self { values: 0, block_bytes: 0, ..self }
+    }
+
+    pub(super) fn read(&mut self, file: &ValueFile, handle: Handle) -> Result<Bytes, Corrupt> {
+        if !self.blocks[0].has(file, handle.id) {
+            self.blocks.swap(0, 1);
+        }
+        if !self.blocks[0].has(file, handle.id) {
+            let block = self.find_block(file, handle.id)?;
+            self.blocks[0].load(file, block, &mut self.compressed)?;
+            self.block_bytes += self.blocks[0].content.len();
+        }
+        let bytes = find_value(&self.blocks[0].content, handle.id);
+        let bytes = bytes.filter(|bytes| handle.matches(bytes)).map(Bytes::copy_from_slice);
+        if self.blocks[0].content.len() > KEPT_BYTES_MAX {
+            self.blocks[0] = Kept::default();
+            self.compressed = Vec::new();
+        }
+        bytes.ok_or(Corrupt).inspect(|_| self.values += 1)
+    }
+
+    /// The block in which value `id` belongs, and the numbers of all values that do.
+    fn find_block(
+        &mut self,
+        file: &ValueFile,
+        id: ValueId,
+    ) -> Result<(Range<ValueId>, Block), Corrupt> {
+        if !self.page.has(file, id) {
+            let count = file.pages.partition_point(|(first, _)| *first <= id);
+            let (first, page) = *file.pages[..count].last().ok_or(Corrupt)?;
+            let end = file.pages.get(count).map_or(ValueId::MAX, |(next, _)| *next);
+            self.page.load(file, (first..end, page), &mut self.compressed)?;
+        }
+        let (count, mut rest): (usize, _) = binary::take(&self.page.content).ok_or(Corrupt)?;
+        let mut found = None;
+        let mut end = self.page.ids.end;
+        for _ in 0..count {
+            let ((first, block), later): ((ValueId, Block), _) =
+                binary::take(rest).ok_or(Corrupt)?;
+            if first > id {
+                end = first;
+                break;
+            }
+            found = Some((first, block));
+            rest = later;
+        }
+        found.map(|(first, block)| (first..end, block)).ok_or(Corrupt)
+    }
+}
+
+/// The value with this number in a block.
+fn find_value(mut block: &[u8], id: ValueId) -> Option<&[u8]> {
     loop {
-        let ((found, bytes), rest) = postcard::take_from_bytes::<(u64, &[u8])>(block).ok()?;
-        if found == distance {
+        let ((found, bytes), rest): ((ValueId, &[u8]), _) = binary::take(block)?;
+        if found == id {
             return Some(bytes);
         }
         block = rest;

@@ -1,15 +1,14 @@
 //! The files that hold a store's values at one moment, and the manifest that records them.
 
 use crate::bytes::Bytes;
-use crate::id::Index;
-use crate::values::directory::{SharedFile, ValueDirectory};
-use crate::values::file::{CorruptFile, FileEntry, ValueFile, ValueReader};
-use crate::values::value::{Handle, ValueId};
+use crate::files::{Directory, File, SharedFile};
+use crate::id::{Index, Revision};
+use crate::values::file::{CorruptFile, ValueFile, ValueFileEntry, ValueReader};
+use crate::values::value::{Handle, Reference, ValueId};
 use serde::{Deserialize, Serialize};
-use std::ops::Range;
 use std::sync::Arc;
 
-/// Files that together have every live value below a certain number. Cloning takes constant time,
+/// Files that together have every needed value below a certain number. Cloning takes constant time,
 /// and a clone keeps the files readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileSet {
@@ -20,54 +19,39 @@ pub struct FileSet {
     /// The number of the first dirty value.
     until: ValueId,
     /// In ascending order of their values' numbers.
-    files: Arc<[ValueFile]>,
-    needs_flush: bool,
-    corruption: Option<CorruptFile>,
-    purged: Index,
+    files: Arc<Vec<ValueFile>>,
+    /// No value that has died up to this revision is needed.
+    horizon: Revision,
+    /// The length of the files that have been dropped, although a restart still needs them.
+    obsolete_bytes: u64,
+    pub(super) needs_flush: bool,
+    pub(super) corruption: Option<CorruptFile>,
 }
 
+/// What the files are.
 impl FileSet {
     pub(super) fn empty(origin: Index) -> Self {
         Self { origin, ..Self::default() }
     }
 
-    /// The successor of this set, in which `files` have the values below `until`. The flush that
-    /// has written them was to complete `purge`.
-    pub(super) fn after_flush(&self, files: Vec<ValueFile>, until: ValueId, purge: Index) -> Self {
-        let is_purged = files.iter().all(|file| file.entry.purged >= purge);
-        let purged = if is_purged { purge } else { Index(0) };
-        Self { until, files: files.into(), purged, ..Self::empty(self.origin) }
-    }
-
-    /// Notes what the flush has left undone: whether rewrites were postponed, and a corrupt file.
-    pub(super) fn with_leftovers(self, needs_flush: bool, corruption: Option<CorruptFile>) -> Self {
-        Self { needs_flush, corruption, ..self }
-    }
-
-    /// This set with `added` files for the values up to `until`, which no checkpoint lists yet.
-    pub(super) fn after_spill(&self, added: Vec<ValueFile>, until: ValueId) -> Self {
-        let files = self.files.iter().cloned().chain(added).collect();
-        Self { until, files, needs_flush: true, ..self.clone() }
-    }
-
     /// The files with their numbers.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &SharedFile)> {
-        self.files.iter().map(|file| (file.entry.number, &file.content))
+        self.files.iter().map(|file| (file.number(), &file.file.content))
     }
 
     /// Whether the file with this number is in the set.
     pub fn contains(&self, number: u64) -> bool {
-        self.files.iter().any(|file| file.entry.number == number)
+        self.files.iter().any(|file| file.number() == number)
     }
 
     /// The total length of the files in bytes.
     pub fn file_bytes(&self) -> u64 {
-        self.files.iter().map(|file| file.entry.length).sum()
+        self.files.iter().map(|file| file.file.entry.length).sum()
     }
 
     /// The total length of the values in the files before compression, including dead ones.
     pub fn value_bytes(&self) -> u64 {
-        self.files.iter().map(|file| file.entry.value_bytes).sum()
+        self.files.iter().map(|file| file.usage.total_bytes).sum()
     }
 
     /// The files that could not be opened.
@@ -75,27 +59,44 @@ impl FileSet {
         self.files.iter().filter(|file| !file.is_open()).map(ValueFile::corruption)
     }
 
-    /// The index of the latest purge, if the flush that has produced these files has left nothing
-    /// of it in them. Otherwise 0.
-    pub fn purged(&self) -> Index {
-        self.purged
-    }
-
-    /// The total length of the files that may have a value which this `purge` has removed.
-    pub(crate) fn unpurged_bytes(&self, purge: Index) -> u64 {
-        let unpurged = self.files.iter().filter(|file| file.entry.purged < purge);
-        unpurged.map(|file| file.entry.length).sum()
-    }
-
     /// Whether a checkpoint should follow soon, because none lists these files yet, or because the
-    /// flush that has produced them has postponed some rewrites.
+    /// one that has produced them has postponed some rewrites.
     pub fn needs_flush(&self) -> bool {
         self.needs_flush
     }
 
-    /// A file that this flush could not rewrite, because it is corrupt.
+    /// A file that the latest checkpoint could not rewrite, because it is corrupt.
     pub fn corruption(&self) -> Option<CorruptFile> {
         self.corruption
+    }
+
+    /// The files that have a value which is current, or which has died after `revision`.
+    pub(crate) fn needed_after(&self, revision: Revision) -> impl Iterator<Item = &File> {
+        let needed = self.files.iter().filter(move |file| file.usage.is_needed_at(revision));
+        needed.map(|file| &file.file)
+    }
+
+    /// The last death in the files that could not be opened, among those whose values have all died
+    /// up to `revision`.
+    pub(crate) fn last_unreadable_death(&self, revision: Revision) -> Option<Revision> {
+        let unreadable = self.files.iter().filter(|file| !file.is_open());
+        let dead = unreadable.filter(|file| !file.usage.is_needed_at(revision));
+        dead.map(|file| file.usage.last_death).max()
+    }
+
+    /// The total length of the files that may have a value which has died up to `revision`.
+    pub(crate) fn unpurged_bytes(&self, revision: Revision) -> u64 {
+        let unpurged = self.files.iter().filter(|file| file.usage.has_death_until(revision));
+        unpurged.map(|file| file.file.entry.length).sum()
+    }
+
+    /// The length of the files that only the latest checkpoint still holds.
+    pub(crate) fn obsolete_bytes(&self) -> u64 {
+        self.obsolete_bytes
+    }
+
+    pub(crate) fn horizon(&self) -> Revision {
+        self.horizon
     }
 
     pub(crate) fn origin(&self) -> Index {
@@ -114,27 +115,39 @@ impl FileSet {
         self.files.iter().map(ValueFile::memory_bytes).sum()
     }
 
+    pub(super) fn manifest(&self) -> Manifest {
+        Manifest { until: self.until, files: self.files.iter().map(ValueFile::entry).collect() }
+    }
+}
+
+/// Where a value is.
+impl FileSet {
     /// Whether the value of `handle` has been flushed.
     pub(crate) fn covers(&self, handle: Handle) -> bool {
         handle.id < self.until
     }
 
-    /// Splits `handles`, which ascend, into those that have been flushed and the dirty ones.
-    pub(super) fn split_off_dirty<'a>(
-        &self,
-        handles: &'a [Handle],
-    ) -> (&'a [Handle], &'a [Handle]) {
-        handles.split_at(handles.partition_point(|handle| self.covers(*handle)))
-    }
-
     /// Whether the value of `handle` belongs in the file with this `number`.
     pub(crate) fn is_in(&self, handle: Handle, number: u64) -> bool {
-        self.covers(handle) && self.file_of(handle).is_some_and(|file| file.entry.number == number)
+        self.covers(handle) && self.file_of(handle).is_some_and(|file| file.number() == number)
+    }
+
+    /// About how many bytes of its file the value of `handle` takes.
+    pub(crate) fn stored_bytes(&self, handle: Handle) -> u64 {
+        let share = |file: &ValueFile| {
+            u64::from(handle.length).saturating_mul(file.file.entry.length)
+                / file.usage.total_bytes.max(1)
+        };
+        self.file_of(handle).map_or(0, share)
+    }
+
+    /// The index in [`FileSet::list`] of the file in which the value of `handle` belongs.
+    pub(super) fn index_of(&self, handle: Handle) -> Option<usize> {
+        self.files.partition_point(|file| file.first <= handle.id).checked_sub(1)
     }
 
     fn file_of(&self, handle: Handle) -> Option<&ValueFile> {
-        let count = self.files.partition_point(|file| file.entry.first <= handle.id);
-        self.files[..count].last()
+        self.index_of(handle).map(|index| &self.files[index])
     }
 
     /// Reads a value from its file, and verifies it. Blocks.
@@ -146,27 +159,87 @@ impl FileSet {
         let file = self.file_of(handle).ok_or(CorruptFile { file: 0 })?;
         reader.read(file, handle).map_err(|_| file.corruption())
     }
+}
 
-    /// Up to `bytes` of one file, from `position` on. Returns `None` after the last file.
-    pub(crate) fn scrub_from(&self, position: ScrubPosition, bytes: u64) -> Option<Scrub> {
-        let is_left = |file: &&ValueFile| {
-            ScrubPosition { file: file.entry.number, offset: file.entry.length } > position
-        };
-        let file = self.files.iter().filter(is_left).min_by_key(|file| file.entry.number)?;
-        let start = if file.entry.number == position.file { position.offset } else { 0 };
-        Some(Scrub { file: file.clone(), offsets: start..start + bytes })
+/// Changing the set.
+impl FileSet {
+    /// Adds the `files` for the values up to `until`.
+    pub(super) fn append(&mut self, files: Vec<ValueFile>, until: ValueId) {
+        Arc::make_mut(&mut self.files).extend(files);
+        self.until = until;
     }
 
-    pub(super) fn manifest(&self) -> Manifest {
-        Manifest { until: self.until, files: self.files.iter().map(|file| file.entry).collect() }
+    /// Replaces the files for whose numbers `is_replaced` holds with the `new` ones.
+    pub(super) fn replace(&mut self, is_replaced: impl Fn(u64) -> bool, new: Vec<ValueFile>) {
+        let files = Arc::make_mut(&mut self.files);
+        files.retain(|file| !is_replaced(file.number()));
+        files.extend(new);
+        files.sort_by_key(|file| file.first);
+    }
+
+    /// Counts `deaths`, whose values must all be flushed.
+    pub(super) fn count_deaths(&mut self, deaths: impl Iterator<Item = (Revision, Handle)>) {
+        for (revision, handle) in deaths {
+            if let Some(index) = self.index_of(handle) {
+                let usage = &mut Arc::make_mut(&mut self.files)[index].usage;
+                usage.on_death(handle.length.into(), revision);
+            }
+        }
+    }
+
+    /// Forgets the deaths so far, and counts every value as dead but the `needed` ones. Those that
+    /// were not counted yet have died at `revision` or later.
+    pub(super) fn reset_counts(
+        &mut self,
+        needed: impl Iterator<Item = Reference>,
+        revision: Revision,
+    ) {
+        let needed_bytes = self.bytes_by_file(needed);
+        for (file, bytes) in Arc::make_mut(&mut self.files).iter_mut().zip(needed_bytes) {
+            file.usage.reset(bytes, revision);
+        }
+    }
+
+    /// For each file, the total length of those `references` that belong in it.
+    pub(super) fn bytes_by_file(&self, references: impl Iterator<Item = Reference>) -> Vec<u64> {
+        let mut bytes = vec![0; self.files.len()];
+        for Reference { handle, .. } in references {
+            if let Some(index) = self.index_of(handle).filter(|_| self.covers(handle)) {
+                bytes[index] += u64::from(handle.length);
+            }
+        }
+        bytes
+    }
+
+    /// Drops the files that have no needed value at `horizon`, and returns whether there were any.
+    /// A restart needs the values that have died after `restart_horizon`.
+    pub(crate) fn advance(&mut self, horizon: Revision, restart_horizon: Revision) -> bool {
+        self.horizon = self.horizon.max(horizon);
+        let is_dead = |file: &ValueFile| !file.usage.is_needed_at(horizon);
+        if !self.files.iter().any(is_dead) {
+            return false;
+        }
+        for file in Arc::make_mut(&mut self.files).extract_if(.., |file| is_dead(file)) {
+            if file.usage.is_needed_at(restart_horizon) {
+                self.obsolete_bytes += file.file.entry.length;
+            }
+        }
+        true
+    }
+
+    /// Notes that a checkpoint is about to list exactly these files.
+    pub(super) fn on_checkpoint(&mut self) {
+        self.obsolete_bytes = 0;
+        self.needs_flush = false;
+        self.corruption = None;
     }
 }
 
-/// What a checkpoint says about its files.
+/// What a checkpoint says about its value files.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     until: ValueId,
-    files: Vec<FileEntry>,
+    files: Vec<ValueFileEntry>,
 }
 
 impl Manifest {
@@ -180,39 +253,7 @@ impl Manifest {
         self.until < ValueId::MAX / 2 && bounds.is_sorted_by(|earlier, later| earlier < later)
     }
 
-    pub(super) fn open(&self, directory: &dyn ValueDirectory) -> Vec<ValueFile> {
+    pub(super) fn open(&self, directory: &dyn Directory) -> Vec<ValueFile> {
         self.files.iter().map(|entry| ValueFile::open(*entry, directory)).collect()
-    }
-}
-
-/// A place in a pass over all files, which takes them in the order of their numbers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ScrubPosition {
-    file: u64,
-    offset: u64,
-}
-
-/// A part of a file to verify.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Scrub {
-    file: ValueFile,
-    /// It has the blocks that begin here.
-    offsets: Range<u64>,
-}
-
-impl Scrub {
-    /// Where the next part begins.
-    pub(crate) fn end(&self) -> ScrubPosition {
-        ScrubPosition { file: self.file.entry.number, offset: self.offsets.end }
-    }
-
-    /// Reads the blocks from the device, and verifies their checksums.
-    pub(crate) fn run(&self) -> Result<(), CorruptFile> {
-        let content = &*self.file.content;
-        content.uncache(self.offsets.clone());
-        for block in self.file.all_blocks().filter(|block| self.offsets.contains(&block.offset)) {
-            block.verify(content).map_err(|_| self.file.corruption())?;
-        }
-        Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::bytes::Bytes;
 use crate::checksum::crc32;
+use crate::id::Revision;
 use serde::{Deserialize, Serialize};
 use std::hash::{Hash, Hasher};
 
@@ -29,31 +30,12 @@ impl Handle {
     }
 }
 
-/// The total length of the values of `handles`, in bytes.
-pub(super) fn total_bytes(handles: &[Handle]) -> u64 {
-    handles.iter().map(|handle| u64::from(handle.length)).sum()
-}
-
-/// The values that something still refers to. All others are dead, and stay so.
-#[derive(Clone, Debug)]
-pub struct LiveValues {
-    /// In ascending order, and each only once.
-    pub(super) handles: Vec<Handle>,
-}
-
-impl LiveValues {
-    /// Collects `references`, in which a handle may appear any number of times.
-    pub(crate) fn new(references: impl Iterator<Item = Handle>) -> Self {
-        let mut handles: Vec<Handle> = references.collect();
-        handles.sort_unstable();
-        handles.dedup();
-        Self { handles }
-    }
-
-    /// The total length of the values before compression, in bytes.
-    pub fn bytes(&self) -> u64 {
-        total_bytes(&self.handles)
-    }
+/// A value that something still needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Reference {
+    pub(crate) handle: Handle,
+    /// The revision at which it has [died](super::usage), or `None` if it is current.
+    pub(crate) death: Option<Revision>,
 }
 
 /// A value in the store. Equality and hashing use its length and its checksum, so that comparing
@@ -108,7 +90,7 @@ impl Hash for Value {
 }
 
 /// The encoding of a version's value. Without a handle, it equals that of an `Option<Bytes>`. Only
-/// a node's own snapshots have handles; everything else gets the bytes in their place.
+/// a node's own journal has handles; everything else gets the bytes in their place.
 pub(crate) mod encoding {
     use super::{Bytes, Handle, Value};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -9,10 +9,13 @@ use crate::config::Limits;
 use crate::id::{Index, Revision};
 use crate::raft::{Entry, Payload};
 use crate::store::Store;
-use crate::store::undo::{Removal, UndoHistory, UndoWrite};
+use crate::store::journal::undo::UndoSettings;
 use crate::values::CorruptFile;
 use crate::wal::record::VERSION;
 use crate::wal::{Replay, ReplayError, Snapshot, Unsupported};
+
+/// A node that starts may keep compacted history of this fraction of its memory limit.
+const BACKLOG_DIVISOR: u64 = 4;
 
 impl Snapshot {
     /// Advances the state by the next entry of the log.
@@ -60,38 +63,37 @@ pub struct Rebuild {
     replay: Replay,
     state: Snapshot,
     last: Index,
-    undo: Option<UndoHistory>,
+    undo: Option<UndoSettings>,
     /// Whether a configuration so far has had the incarnation that keeps `undo`.
     is_admitted: bool,
 }
 
 impl Rebuild {
     /// Starts from `checkpoint`, which is the default if the log has no snapshot, and ends after
-    /// entry `last`. The WAL was written with `salt`. The state keeps the compacted changes that
-    /// the node's `undo` history lacks.
-    pub fn new(salt: u32, checkpoint: Snapshot, last: Index, undo: Option<UndoHistory>) -> Self {
+    /// entry `last`. The WAL was written with `salt`. The node keeps an `undo` history with these
+    /// settings, if any.
+    pub fn new(
+        salt: u32,
+        mut checkpoint: Snapshot,
+        last: Index,
+        undo: Option<UndoSettings>,
+    ) -> Self {
+        checkpoint.store.keep_undo(undo.map(|undo| undo.retention));
         Self { replay: Replay::new(salt), state: checkpoint, last, undo, is_admitted: false }
     }
 
-    /// Applies what the next segment commits. If the compacted changes take too much memory, passes
-    /// them to `write_undo`. That must run the write, and report it to the replica before the
-    /// state.
+    /// Applies what the next segment commits.
     ///
     /// # Errors
     ///
     /// The segment is corrupt or of another version, or an entry compares a corrupt value.
-    pub fn push(
-        &mut self,
-        number: u64,
-        bytes: &[u8],
-        write_undo: &mut dyn FnMut(UndoWrite),
-    ) -> Result<(), ReplayError> {
+    pub fn push(&mut self, number: u64, bytes: &[u8]) -> Result<(), ReplayError> {
         self.replay.push(number, bytes)?;
         for (index, entry) in Vec::from_iter(self.replay.take_committed()) {
             if index == self.state.meta.last.index.next() && index <= self.last {
                 let command = command_of(&entry)?;
                 self.state.advance(&entry, command.as_ref()).map_err(ReplayError::Value)?;
-                let pinned = self.write_undo_files(write_undo);
+                let pinned = self.pinned_revision();
                 self.state.collect_garbage(pinned);
             }
         }
@@ -105,19 +107,25 @@ impl Rebuild {
     }
 
     /// Returns the oldest revision that must stay in memory.
-    fn write_undo_files(&mut self, write_undo: &mut dyn FnMut(UndoWrite)) -> Revision {
-        let Some(undo) = &mut self.undo else { return Revision(u64::MAX) };
-        // The replica has its own copy of the history, and removes the files.
-        let (Snapshot { meta, store }, removals) = (&self.state, &mut Vec::new());
-        let mut members = meta.configuration.members.values();
-        self.is_admitted |= members.any(|member| member.incarnation == undo.settings().incarnation);
-        undo.follow(store, meta.last.index, self.is_admitted, removals);
-        while undo.is_write_urgent(store, &Limits::default()) {
-            let write = undo.next_write(store, undo.written(), u64::MAX);
-            undo.skip_to(write.last(), Removal::Merged, removals);
-            write_undo(write);
+    ///
+    /// The compacted changes that the journal lacks fitted into the backlog before the restart. But
+    /// the log may reach further than the node had applied it, so they get more room now, while the
+    /// clients need none.
+    fn pinned_revision(&mut self) -> Revision {
+        let Snapshot { meta, store } = &mut self.state;
+        if let Some(UndoSettings { since, incarnation, .. }) = self.undo {
+            let mut members = meta.configuration.members.values();
+            self.is_admitted |= members.any(|member| member.incarnation == incarnation);
+            store.restrict_undo(since, meta.last.index, self.is_admitted);
         }
-        undo.written()
+        let backlog_bytes_min = store.memory_limit().unwrap_or(0) / BACKLOG_DIVISOR;
+        let default = Limits::default();
+        let limits = Limits {
+            backlog_bytes_min: backlog_bytes_min.max(default.backlog_bytes_min),
+            ..default
+        };
+        let journaled = store.journaled_revision().unwrap_or(Revision(u64::MAX));
+        journaled.max(store.oldest_affordable(&limits).unwrap_or_default())
     }
 
     /// Returns the state.

@@ -6,8 +6,9 @@
 //! `docs/formats.md` specifies the bytes.
 //!
 //! A *whole* snapshot has all values, and is what other nodes and backups get. A node saves its own
-//! state as a *local* snapshot, which has handles instead of [large values](crate::values),
-//! and lists their files in its second part.
+//! state as a *local* snapshot. That has only the store's settings, and in its second part the
+//! *manifest*, which lists the [journal](crate::store::journal) and the [value
+//! files](crate::values).
 
 mod decoder;
 mod encoder;
@@ -18,6 +19,7 @@ pub use encoder::Encoder;
 pub use format_check::FormatCheck;
 
 use crate::binary;
+use crate::files::FileId;
 use crate::raft::SnapshotMeta;
 use crate::store::Store;
 use crate::store::state::{Cursor, Header, Stored};
@@ -27,7 +29,7 @@ use std::fmt;
 
 const MAGIC: &[u8; 7] = b"RAFTKVS";
 const VERSION: u8 = 6;
-const LOCAL_VERSION: u8 = 7;
+const LOCAL_VERSION: u8 = 8;
 const HEADER_BYTES: usize = MAGIC.len() + 1;
 
 /// A zero length, which terminates the sequence of parts.
@@ -51,6 +53,10 @@ pub enum SnapshotError {
     Version(u8),
     /// The data is truncated, malformed or fails its checksum.
     Corrupt,
+    /// This journal file of a local snapshot is corrupt or cannot be read.
+    File(FileId),
+    /// The caller has stopped the loading of a local snapshot.
+    Interrupted,
 }
 
 impl fmt::Display for SnapshotError {
@@ -61,6 +67,8 @@ impl fmt::Display for SnapshotError {
                 write!(f, "unsupported snapshot version {have}, expected {VERSION}")
             }
             Self::Corrupt => write!(f, "corrupt snapshot"),
+            Self::File(id) => write!(f, "journal file {:016x} is corrupt or missing", id.number),
+            Self::Interrupted => write!(f, "interrupted"),
         }
     }
 }

@@ -3,8 +3,8 @@
 
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::files::{Directory, FileId, FileKind, SharedFile};
 use raft_kv_core::store::Store;
-use raft_kv_core::values::{SharedFile, ValueDirectory};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -56,13 +56,14 @@ impl Scratch {
     }
 }
 
-impl ValueDirectory for Scratch {
-    fn open(&self, _: u64) -> SharedFile {
+impl Directory for Scratch {
+    fn open(&self, _: FileId) -> SharedFile {
         Arc::new(Bytes::new())
     }
 
     fn create(
         &mut self,
+        _: FileKind,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> Result<(u64, SharedFile), NoSpace> {
         while self.file.is_none() {
@@ -96,9 +97,7 @@ impl ReadAt for Part {
         self.length
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
-        let mut buffer = vec![0; bytes];
-        self.file.read_exact_at(&mut buffer, self.start + offset).map_err(|_| Corrupt)?;
-        Ok(buffer)
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
+        self.file.read_exact_at(buffer, self.start + offset).map_err(|_| Corrupt)
     }
 }

@@ -77,6 +77,7 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         | Error::Incomplete
         | Error::Diverged
         | Error::CorruptValue
+        | Error::LostChange { .. }
         | Error::Unavailable => 5,
         Error::Invalid { .. } | Error::DuplicateKey | Error::TooManyOperations => 2,
         Error::NotFound | Error::LeaseNotFound => 3,

@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 use crate::net::hosts::AllowedHosts;
 use crate::net::limits::ConnectionLimits;
 use crate::settings::Settings;
-use crate::storage::files::undo::{UndoFiles, UndoQueue, UndoWriter};
+use crate::storage::files::undo;
 use crate::storage::log::writer::{DiskState, WriterHandle, disk_error};
 use crate::storage::startup::recovery::{RecoveryError, StoredState, unsupported_error};
 use crate::storage::transfer::backup::StateClone;
@@ -44,15 +44,16 @@ use observers::{Observers, PendingReport};
 use quota_log::QuotaLog;
 use raft_kv_core::api::{AuthInfo, KeyChange, Secret, WatchRequest};
 use raft_kv_core::error::{ConfChangeError, Error};
-use raft_kv_core::id::Ticket;
+use raft_kv_core::id::{Revision, Ticket};
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::{Configuration, Event, Member};
-use raft_kv_core::replica::storage::UndoInput;
+use raft_kv_core::replica::storage::StorageInput;
 use raft_kv_core::replica::{Effects, Input, Job, LoginSetup, Replica};
 use raft_kv_core::request::{Reply, Resources};
+use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::telemetry::Collector;
 use raft_kv_core::time::UnixTime;
-use raft_kv_core::values::{CorruptFile, FileSet};
+use raft_kv_core::values::CorruptFile;
 use raft_kv_net::clock::{Clock, wall_time};
 use raft_kv_net::password::random_bytes;
 use std::future::{poll_fn, ready};
@@ -60,7 +61,6 @@ use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
-use std::thread::JoinHandle;
 use tokio::sync::{SetOnce, watch};
 use tokio::task::yield_now;
 use transcript::Transcript;
@@ -109,10 +109,6 @@ pub(crate) struct Driver {
     replica: Replica,
     clock: Clock,
     writer: WriterHandle,
-    /// The queue of the thread that writes the undo files, if the node keeps any.
-    undo: Option<UndoQueue>,
-    /// For the jobs that read them.
-    pub(crate) undo_files: Arc<UndoFiles>,
     console: Console,
     transcript: Transcript,
     instruments: Instruments,
@@ -152,8 +148,6 @@ impl Driver {
                 clock.now(),
             ),
             clients: Clients::new(&shared),
-            undo: None,
-            undo_files: Arc::new(UndoFiles::new(&writer.dir)),
             transcript: Transcript::new(&shared.settings.identity, &configuration),
             shared,
             fatal,
@@ -182,7 +176,7 @@ impl Driver {
     pub(crate) fn load(&mut self, state: Option<StoredState>) {
         let values = self.writer.values.clone();
         let inbox = self.shared.inbox.clone();
-        let Some(mut state) = state else { return values.on_loaded(&FileSet::default()) };
+        let Some(mut state) = state else { return values.on_loaded(StoreFiles::default()) };
         state.is_sole_member = self.is_sole_member();
         self.replica.set_skipped(state.skipped);
         if let Err(error) = self.loader.load(state, values, inbox, self.fatal.clone()) {
@@ -190,28 +184,24 @@ impl Driver {
         }
     }
 
-    /// Opens the undo history if the node keeps one, and returns the thread that writes it. This
-    /// precedes the load of `state`, which must not free the changes that the history lacks.
-    pub(crate) fn open_undo(
-        &mut self,
-        state: Option<&mut StoredState>,
-    ) -> Result<Option<JoinHandle<()>>, NodeError> {
-        let (Settings { identity, options, .. }, dir) = (&*self.shared.settings, &self.writer.dir);
-        let files = self.undo_files.clone();
+    /// Turns the undo history on, if the node keeps one. This precedes the load of `state`, which
+    /// must not free the changes that the journal lacks.
+    pub(crate) fn start_undo(&mut self, state: Option<&mut StoredState>) -> Result<(), NodeError> {
+        let Settings { identity, options, .. } = &*self.shared.settings;
+        let dir = &self.writer.dir;
         let log_end = self.replica.raft().log().last_index();
-        let opened =
-            UndoWriter::open(dir.clone(), files, identity, log_end, options.undo_retention);
-        let opened =
-            opened.map_err(|error| disk_error("open the undo files in", dir.path(), &error));
-        let Some((writer, history)) = opened? else { return Ok(None) };
-        let (queue, tasks) = UndoQueue::new();
+        let settings = undo::settings(dir, identity, log_end, options.undo_retention)
+            .map_err(|error| disk_error("record the undo retention in", dir.path(), &error))?;
         if let Some(state) = state {
-            state.undo = Some((history.clone(), queue.clone()));
+            state.undo = settings;
         }
-        self.undo = Some(queue);
-        self.replica.step(self.clock.now(), UndoInput::Opened(Box::new(history)).into());
-        let thread = writer.start(tasks, self.shared.inbox.reports(), self.fatal.clone());
-        thread.map(Some).map_err(NodeError::cannot_start)
+        match settings {
+            Some(settings) => {
+                self.replica.step(self.clock.now(), StorageInput::Undo(settings).into())
+            }
+            None => self.writer.values.release_undo(Revision(u64::MAX)),
+        }
+        Ok(())
     }
 
     /// Runs until a fatal error, or until all senders of the inbox are dropped.
@@ -423,19 +413,8 @@ impl Driver {
             report
         };
         self.shared.observers.publish(&mut self.next_report, &effects, now, build_report);
-        let Effects {
-            write,
-            load,
-            send,
-            reply,
-            watch,
-            jobs,
-            storage,
-            undo,
-            fetches,
-            events,
-            dropped,
-        } = effects;
+        let Effects { write, load, send, reply, watch, jobs, storage, fetches, events, dropped } =
+            effects;
         self.shared.view.publish(&self.replica, &events);
         if now >= self.instruments.deadline() {
             self.instruments.poll(now, &self.replica.status());
@@ -449,9 +428,6 @@ impl Driver {
             self.loader.free(dropped);
         }
         storage.into_iter().for_each(|task| self.writer.execute(task));
-        if let Some(queue) = &self.undo {
-            undo.into_iter().for_each(|task| queue.push(task));
-        }
         if let Some(meta) = load {
             self.load(Some(StoredState::of(&self.writer.dir, *meta)));
         }
@@ -552,8 +528,7 @@ impl Driver {
     fn start_job(&self, job: Job) {
         let inbox = self.shared.inbox.clone();
         let fatal = self.fatal.clone();
-        let files = self.undo_files.clone();
-        let run = move || inbox.blocking_send(Inbound::JobDone(job.run(&*files)));
+        let run = move || inbox.blocking_send(Inbound::JobDone(job.run()));
         tokio::task::spawn_blocking(move || fatal.catch_panic(run));
     }
 

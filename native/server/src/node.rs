@@ -86,7 +86,6 @@ enum Exit {
 struct Threads {
     server: Option<Server>,
     writer: Option<JoinHandle<()>>,
-    undo: Option<JoinHandle<()>>,
     recorder: Option<Recorder>,
     sampler: Option<Sampler>,
 }
@@ -122,7 +121,6 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
             recorder.stop(exit.is_ok() && control.fatal.check().is_ok());
         }
         let _ = threads.writer.map(JoinHandle::join);
-        let _ = threads.undo.map(JoinHandle::join);
         control.fatal.check()?;
         match previous.insert(exit?) {
             Exit::DataLoss(_) | Exit::ReplayCorruption | Exit::Init => {}
@@ -261,8 +259,8 @@ async fn run_incarnation(
         Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
     let corruption = driver.corruption.clone();
     let replay_corruption = driver.replay_corruption.clone();
-    threads.undo = driver.open_undo(state.as_mut())?;
-    let meter = DiskMeter { path: files, undo: driver.undo_files.clone(), old_entries };
+    driver.start_undo(state.as_mut())?;
+    let meter = DiskMeter { path: files, old_entries };
     tokio::spawn(meter.run(capacity_bytes, metrics.clone(), inbox.reports()));
     driver.load(state);
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and

@@ -67,7 +67,7 @@ pub struct NodeOptions {
     pub timing: Timing,
     /// How much history this node keeps while it is the leader.
     pub history_retention: Retention,
-    /// For how long this node keeps a change in its undo files after the history has lost it,
+    /// For how long this node keeps a change in its undo history after the history has lost it,
     /// counted from the change. With zero it keeps none, and removes the files.
     pub undo_retention: Duration,
     /// The memory for caching large values in bytes, unless it follows the node's memory. The cache

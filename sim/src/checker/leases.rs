@@ -2,7 +2,8 @@
 //! trust them.
 //!
 //! *Service time* is the true time during which some leader was producing the committed log: the
-//! time between consecutive entries of the same term. A lease must last for its time to live in
+//! time between consecutive entries of the same term, and after a term's last entry for as long as
+//! some node knows its leader. A lease must last for its time to live in
 //! service time, so it never ends early and an outage does not count against it. It must also end
 //! soon after that, so a failover does not give it its time again.
 //! A restart of all nodes does, and so may a leader that has not seen a recent tick.
@@ -46,8 +47,13 @@ pub(super) struct Leases {
     promised_until: BTreeMap<LeaseId, Instant>,
     /// The term and true creation time of the last committed entry.
     last_entry: (Term, Instant),
-    /// The service time since the last command.
+    /// The service time between the entries since the last command.
     gap_us: u64,
+    /// The service time after those of them that were the last of their terms. A new leader may
+    /// count it, but need not have seen it.
+    quiet_us: u64,
+    /// When a node last knew the leader of each recent term.
+    known_until: BTreeMap<Term, Instant>,
     /// The term of the last leader before all nodes were down together.
     blackout: Option<Term>,
     /// The index, term and creation time of the last committed tick.
@@ -78,6 +84,10 @@ impl Leases {
 
     pub(super) fn on_blackout(&mut self) {
         self.blackout = self.leaders.keys().next_back().copied();
+    }
+
+    pub(super) fn on_leader_known(&mut self, term: Term, now: Instant) {
+        self.known_until.insert(term, now);
     }
 
     /// Notes what a node has seen in a step, before which it had `applied` this index.
@@ -162,14 +172,20 @@ impl Leases {
     ) -> Check {
         let (last_term, last_at) = std::mem::replace(&mut self.last_entry, (term, at));
         self.leaders.retain(|of, _| *of >= term);
-        self.gap_us += if term == last_term { micros(at - last_at) } else { 0 };
+        if term == last_term {
+            self.gap_us += micros(at - last_at);
+        } else if let Some(until) = self.known_until.get(&last_term) {
+            self.quiet_us += micros(at.min(*until) - last_at);
+        }
+        self.known_until.retain(|of, _| *of >= term);
         let (index, state) = (model.last(), model.state(model.last()));
         let Some((command, response)) = state.command.as_deref() else { return Ok(()) };
         let (gap_us, skew) = (std::mem::take(&mut self.gap_us), self.clock_skew_ppm);
         let is_exempt = Exemption::ClockSetByCommand.applies_if(skew.is_none());
         let drift = |time_us: u64| time_us * u64::from(skew.unwrap_or(0)) / TRUE_RATE_PPM;
+        let quiet_us = std::mem::take(&mut self.quiet_us);
         for renewal in self.renewals.values_mut() {
-            renewal.served_us += gap_us;
+            renewal.served_us += gap_us + quiet_us;
             renewal.counted_us += (gap_us - drift(gap_us)).min(LEASE_GAP_MAX_US);
         }
         match (&command.write, response) {

@@ -6,10 +6,10 @@ use crate::sometimes::{Point, Sometimes};
 use crate::undo::UndoDisk;
 use raft_kv_core::api::{ChangeQuery, KeyRange, Moment, Read};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::replica::Replica;
 use raft_kv_core::request::Reply;
-use raft_kv_core::store::undo::UndoSource;
 use raft_kv_core::store::{ReadError, WorkBudget};
 
 /// How many pages of each read are compared.
@@ -42,19 +42,21 @@ impl Checker {
         let query = ChangeQuery::new(keys, Some(disk.random.pick(&moments)));
         let before = disk.random.pick(&[None, None, Some(Revision(since.0 + 2))]);
 
-        let undo = UndoSource { history: replica.undo_history(), directory: Some(&disk.files) };
         let (node, applied) = (replica.raft().id(), replica.applied_index());
         let reads =
             [Read::Changes(ChangeQuery { previous: true, ..query }), Read::History { key, before }];
         for mut read in reads {
             for _ in 0..PAGES_MAX {
                 let budget = &mut WorkBudget::new(usize::MAX);
-                let found = match replica.store().read_with(undo, &read, &model.limits, budget) {
+                let found = match replica.store().read(&read, &model.limits, budget) {
                     Ok(reply) => Ok(reply),
+                    Err(ReadError::Failed(Error::LostChange { .. })) => {
+                        return self.check_corruption(node);
+                    }
                     Err(ReadError::Failed(error)) => Err(error),
                     Err(error) => {
-                        let has_cause =
-                            matches!(error, ReadError::CorruptUndo(last) if disk.is_corrupt(last));
+                        let has_cause = matches!(error, ReadError::CorruptJournal(_))
+                            && disk.has_corrupt_journal;
                         let facts = || format!("node {node} fails {read:?} with {error:?}");
                         return ensure(has_cause, Property::Undo, facts);
                     }

@@ -23,20 +23,28 @@ impl Checker {
         let files = store.values().files();
         let stored_bytes = files.value_bytes();
 
-        // A file is rewritten once more than half of it is dead, unless it cannot be read.
+        let dead_bytes = store.audit_value_files().map_err(|file| CheckFailure {
+            property: Property::ValueFiles,
+            facts: format!(
+                "the checkpoint {last} of node {node} miscounts the values of file {file}"
+            ),
+        })?;
+
+        // Files are rewritten once more than half of them is dead, unless they cannot be read.
         let is_corrupt =
             files.corruption().is_some() || store.values().corrupt_files().next().is_some();
-        if checkpoint.had_room && !files.needs_flush() && !is_corrupt {
-            let live_bytes = store.live_values().bytes();
-            ensure(stored_bytes <= 2 * live_bytes, Property::ValueFiles, || {
+        let may_wait =
+            limits.collected_bytes_per_key > 0 || store.oldest().0 < store.compact_revision();
+        if checkpoint.had_room && !files.needs_flush() && !is_corrupt && !may_wait {
+            ensure(dead_bytes <= stored_bytes / 2, Property::ValueFiles, || {
                 format!(
                     "the checkpoint {last} of node {node} keeps {stored_bytes} bytes of values, of \
-                     which only {live_bytes} are live"
+                     which {dead_bytes} are dead"
                 )
             })?;
         }
 
-        let purge = files.purged();
+        let purge = store.files().purged();
         if purge > Index(0) {
             sometimes.hit(Point::HistoryPurged);
             let purged_at = self.reference.model.state(purge).revision;
@@ -71,7 +79,7 @@ impl Checker {
 
 /// Checks that the files of `node` have every value of `store`, which it has read from its disk.
 pub(super) fn check_readable(node: NodeId, store: &Store) -> Check {
-    store.values().verify(&store.live_values()).map_err(|corruption| CheckFailure {
+    store.verify_values().map_err(|corruption| CheckFailure {
         property: Property::ValueFiles,
         facts: format!("the snapshot of node {node} lacks a value: {corruption}"),
     })

@@ -21,6 +21,8 @@ pub struct View<'a> {
     pub followers: Option<&'a BTreeMap<NodeId, Progress>>,
     /// When it became leader, if it is leader.
     pub leader_since: Option<Instant>,
+    /// Whether it is the leader, or knows one.
+    pub has_leader: bool,
     /// The commit index.
     pub commit: Index,
     /// The index of the last applied entry.
@@ -57,6 +59,7 @@ impl<'a> View<'a> {
             node: raft.id(),
             term: raft.term(),
             vote: raft.vote(),
+            has_leader: raft.leader().is_some(),
             followers: match raft.role() {
                 Role::Leader(leader) => Some(&leader.followers),
                 Role::Follower(_) | Role::Candidate(_) => None,

@@ -12,9 +12,10 @@ use crate::disk::{Append, Checkpoint};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::undo::MEASURED_SEGMENT_BYTES;
-use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::id::{Index, NodeId, Revision};
 use raft_kv_core::replica::storage::{Shortage, StorageInput, StorageTask};
 use raft_kv_core::replica::{Effects, Replica};
+use raft_kv_core::store::Store;
 use raft_kv_core::wal::Snapshot;
 use std::time::Duration;
 
@@ -116,6 +117,21 @@ impl Sim {
             StorageTask::StartSegment { purge } => self.append(index, Append::NewSegment(purge)),
             StorageTask::FinishPurge { purge, .. } => self.begin_to_finish_purge(index, purge)?,
             StorageTask::Hurry(_) => self.coverage.sometimes.hit(Point::CloneBecameCostly),
+            StorageTask::ReleaseUndo { until, reason } => {
+                checkpoints.undo_released = until;
+                if let Stage::Failed(snapshot) = &mut checkpoints.stage {
+                    snapshot.store.give_up_undo(until);
+                }
+                self.note_undo_removal(reason);
+            }
+            StorageTask::ReportCorruptJournal(_) => {
+                self.coverage.sometimes.hit(Point::JournalRepaired);
+                let has_cause =
+                    node.undo.as_ref().is_some_and(|(_, undo)| undo.has_corrupt_journal);
+                ensure(has_cause, Property::ValueFiles, || {
+                    format!("node {id} cannot read its journal, although its disk is intact")
+                })?;
+            }
         }
         Ok(())
     }
@@ -147,6 +163,7 @@ impl Sim {
         self.coverage.sometimes.hit(Point::CheckpointFailed);
         node.disk.fail_checkpoint(&snapshot);
         node.checkpoints.stage = Stage::Failed(snapshot);
+        node.checkpoints.has_failed = true;
         let shortage = Shortage {
             missing_bytes: self.storage_random.below(5 * MEASURED_SEGMENT_BYTES),
             is_deleting: self.storage_random.chance(200_000),
@@ -160,6 +177,7 @@ impl Sim {
         // The directory of a full disk may have no room for the snapshot's name.
         if node.disk_is_full && self.storage_random.chance(200_000) {
             node.disk.fail_checkpoint(&snapshot);
+            node.checkpoints.has_failed = true;
             return self.report_storage(index, StorageInput::CheckpointSkipped);
         }
         node.checkpoints.stage = Stage::Logging;
@@ -167,9 +185,22 @@ impl Sim {
         self.append(index, Append::Checkpoint(snapshot));
     }
 
-    /// Lets a crash interrupt the checkpoint that a node has not logged yet, if any.
+    /// Lets a crash interrupt the checkpoint that a node has not logged yet, if any, and the
+    /// deletion of the undo history that it has given up.
     pub(super) fn interrupt_checkpoint(&mut self, index: usize) {
         let node = &mut self.nodes[index];
+        node.checkpoints.has_failed = false;
+        let released = std::mem::take(&mut node.checkpoints.undo_released);
+        if let Some(replica) = node.replica.as_ref().filter(|up| !up.raft().inspect().is_loading())
+            && node.undo.is_some()
+            && node.disk.delete_undo_files(
+                &replica.store().files(),
+                released.max(unwanted(replica)),
+                &mut self.storage_random,
+            )
+        {
+            self.coverage.sometimes.hit(Point::UndoFileDeleted);
+        }
         match std::mem::take(&mut node.checkpoints.stage) {
             Stage::Preparing(snapshot, key) => {
                 self.queue.cancel(Some(key));
@@ -194,7 +225,9 @@ impl Sim {
 
         let node = &mut self.nodes[index];
         node.checkpoints.stage = Stage::Idle;
-        let files = checkpoint.snapshot.store.values().files().clone();
+        node.checkpoints.has_failed = false;
+        let files = checkpoint.snapshot.store.files();
+        node.disk.on_checkpoint_reported(&files);
         let first_segment = node.disk.first_live_segment();
         self.report_storage(index, StorageInput::CheckpointCommitted { files, first_segment });
         Ok(())
@@ -209,6 +242,13 @@ impl Sim {
         let gone: Vec<u64> = before.filter(is_gone).collect();
         let was_corrupt = node.disk.bad_bytes.iter().any(|(file, _)| gone.contains(file));
         let is_repaired = was_corrupt && replica.store_status().values.corrupt_files > 0;
+        let journal = |store: &Store| store.files().journal().next().map(|(base, _)| base);
+        let has_same_base = journal(replica.store()) == journal(&checkpoint.snapshot.store);
+        self.coverage.sometimes.hit(if has_same_base {
+            Point::JournalExtended
+        } else {
+            Point::JournalBaseWritten
+        });
         self.coverage.sometimes.hit_if(!gone.is_empty(), Point::ValueFileReplaced);
         self.coverage.sometimes.hit_if(is_repaired, Point::ValueFileRepaired);
     }
@@ -257,4 +297,9 @@ impl Sim {
             self.report_storage(index, StorageInput::PurgeComplete(purge));
         }
     }
+}
+
+/// The revision up to which a driver holds no undo history from the start: all, if that is off.
+fn unwanted(replica: &Replica) -> Revision {
+    Revision(if replica.undo_settings().is_some() { 0 } else { u64::MAX })
 }

@@ -148,7 +148,6 @@ impl Sim {
             self.tolerate(check)?;
         }
         self.note_values(index, &effects);
-        self.start_undo_tasks(index, &mut effects);
         self.counters.commits = self.checker.committed().0;
         self.coverage.on_step(&self.nodes, id, self.network.has_cuts(), &effects);
         self.nodes[index].disk.note_commit(self.now, commit);

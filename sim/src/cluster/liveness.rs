@@ -318,7 +318,8 @@ impl Sim {
     }
 }
 
-/// Checks that a node has finished its checkpoints and its purge, and has left no undo file behind.
+/// Checks that a node has finished its checkpoints and its purge, and has freed what it has
+/// compacted.
 fn check_storage_settled(node: &Node) -> Check {
     let Some(replica) = node.replica() else { return Ok(()) };
     let id = node.id;
@@ -331,13 +332,8 @@ fn check_storage_settled(node: &Node) -> Check {
     ensure(!replica.store_status().values.is_purging, Property::ValueFiles, || {
         format!("node {id} never completes the purge of {:?}", replica.store().last_purge())
     })?;
-    let (Some(history), Some((_, disk))) = (replica.undo_history(), &node.undo) else {
-        return Ok(());
-    };
-    let is_unused = |last: &&Revision| history.files().iter().all(|file| file.last() != **last);
-    let unused = disk.files.keys().find(is_unused);
-    ensure(unused.is_none(), Property::Undo, || {
-        format!("node {id} never removes the undo file that ends with {unused:?}")
+    ensure(!replica.store().has_garbage(Revision(u64::MAX)), Property::Bounds, || {
+        format!("node {id} never frees its compacted history")
     })
 }
 

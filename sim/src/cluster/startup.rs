@@ -1,5 +1,5 @@
 //! Starts a simulated node from its disk, in the steps of a real one: it opens the data directory
-//! and the undo history, rebuilds its state from the snapshot and the log, and restores its Raft.
+//! and rebuilds its state from the snapshot and the log, and then restores its Raft.
 
 use crate::checker::{Check, CheckFailure, Property, check_foreign_leader};
 use crate::cluster::Sim;
@@ -12,11 +12,11 @@ use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::Config;
-use raft_kv_core::id::{Index, NodeId, Process};
+use raft_kv_core::id::{Index, NodeId, Process, Revision};
 use raft_kv_core::raft::{Configuration, Durable, LogSize, Profile};
-use raft_kv_core::replica::storage::{StorageInput, UndoInput};
+use raft_kv_core::replica::storage::StorageInput;
 use raft_kv_core::replica::{Input, Replica};
-use raft_kv_core::store::undo::{UndoHistory, UndoTask};
+use raft_kv_core::store::journal::undo::UndoSettings;
 use raft_kv_core::wal::{ReplayError, Snapshot};
 use std::time::Duration;
 
@@ -76,15 +76,19 @@ impl Sim {
             }
             Ok(found) => found,
         };
+        let may_be_corrupt = disk.is_corrupt() || !disk.bad_bytes.is_empty();
         let Recovered { durable, snapshot, .. } = self.open_directory(index, found)?;
         let base = durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
         let undo = self.open_undo(index, Index(base + durable.entries.len() as u64));
+        if let Some(snapshot) = snapshot.as_ref().filter(|_| may_be_corrupt) {
+            self.excuse_corrupt_journal(index, snapshot.store.revision());
+        }
         let mut prepared = Prepared {
             config: self.config_of(index),
             durable,
             snapshot,
             skipped: LogSize::default(),
-            storage_inputs: self.opening_inputs(index, undo.clone()),
+            storage_inputs: self.opening_inputs(index, undo),
         };
         if replay == Replay::WhileLoading {
             match self.rebuild_state(index, &mut prepared, undo) {
@@ -102,10 +106,9 @@ impl Sim {
         self.restore_replica(index, prepared)
     }
 
-    /// What a node tells its replica about its disk and about the `undo` history that it has
-    /// opened.
-    fn opening_inputs(&mut self, index: usize, undo: Option<UndoHistory>) -> Vec<StorageInput> {
-        let opened = undo.map(|history| StorageInput::Undo(UndoInput::Opened(history.into())));
+    /// What a node tells its replica about its disk and about its `undo` history.
+    fn opening_inputs(&mut self, index: usize, undo: Option<UndoSettings>) -> Vec<StorageInput> {
+        let opened = undo.map(StorageInput::Undo);
         let purged = StorageInput::PurgeComplete(self.nodes[index].disk.purged());
         opened.into_iter().chain([purged]).chain(self.measure_disk(index)).collect()
     }
@@ -132,6 +135,12 @@ impl Sim {
         }
         if !self.options.restores_commit {
             recovered.durable.commit = Index(0);
+        }
+        // A journal that cannot be loaded is like a corrupt snapshot, which has its own fault.
+        if let Some(snapshot) = &recovered.snapshot {
+            let mut needed = snapshot.store.files();
+            needed.give_up_undo(Revision(u64::MAX));
+            node.disk.bad_bytes.retain(|(file, _)| needed.journal().all(|(read, _)| read != *file));
         }
         // A sole member refuses to start without a value file, so its files always open.
         if let Some(meta) = &recovered.durable.snapshot
@@ -172,7 +181,7 @@ impl Sim {
         &mut self,
         index: usize,
         prepared: &mut Prepared,
-        undo: Option<UndoHistory>,
+        undo: Option<UndoSettings>,
     ) -> Result<(), ReplayError> {
         prepared.skipped = prepared.durable.skip_committed(prepared.config.limits.log_keep_bytes);
         let has_skipped = prepared.skipped.entries > 0;
@@ -180,15 +189,7 @@ impl Sim {
             return Ok(());
         };
         let node = &mut self.nodes[index];
-        let sometimes = &mut self.coverage.sometimes;
-        sometimes.hit(Point::StateRebuilt);
-        let mut write_undo = |write| {
-            sometimes.hit(Point::UndoWrittenAtStart);
-            let (_, disk) = node.undo.as_mut().expect("the node has an undo history");
-            prepared
-                .storage_inputs
-                .extend(disk.execute(UndoTask::Write(Box::new(write)), sometimes));
-        };
+        self.coverage.sometimes.hit(Point::StateRebuilt);
         let stored = prepared.snapshot.take().unwrap_or_else(|| {
             // These members may know each other's incarnations from the start. Then no entry admits
             // them, and the rebuild would keep no undo history (seed 82008204).
@@ -197,9 +198,8 @@ impl Sim {
             empty
         });
         let bad_bytes = node.disk.bad_bytes.clone();
-        let rebuilt = with_bad_bytes(bad_bytes, || {
-            node.disk.rebuild(stored, meta.last.index, undo, &mut write_undo)
-        });
+        let rebuilt =
+            with_bad_bytes(bad_bytes, || node.disk.rebuild(stored, meta.last.index, undo));
         prepared.snapshot = Some(rebuilt?);
         Ok(())
     }

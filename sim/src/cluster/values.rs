@@ -11,10 +11,12 @@ use raft_kv_core::id::Ticket;
 use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
 use raft_kv_core::replica::{Effects, Input, Job, JobKind, Replica};
 use raft_kv_core::request::Wait;
-use raft_kv_core::store::undo::MemoryDirectory;
 
 /// A disk has at most this many bad bytes at a time.
 const BAD_BYTES_MAX: usize = 3;
+
+/// The probability that a bad byte is in a journal file.
+const JOURNAL_PPM: u32 = 250_000;
 
 impl Sim {
     /// What a node's disk reads wrongly. It heals when the faults end, because the last copy of a
@@ -36,24 +38,30 @@ impl Sim {
             _ => None,
         };
         point.into_iter().for_each(|point| self.coverage.sometimes.hit(point));
-        let (node, none) = (&self.nodes[index], MemoryDirectory::new());
-        let undo = node.undo.as_ref().map_or(&none, |(_, undo)| &undo.files);
-        let result = with_bad_bytes(self.bad_bytes_of(index), || job.run(undo));
+        let node = &self.nodes[index];
+        let result = with_bad_bytes(self.bad_bytes_of(index), || job.run());
         self.deliver(node.id, Input::JobDone(result))
     }
 
-    /// Flips a bit in one of the node's value files, or loses the whole file.
+    /// Flips a bit in one of the node's value files or journal files, or loses the whole file.
     pub(super) fn corrupt_value_file(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let Some(replica) = &node.replica else { return };
-        let files = Vec::from_iter(replica.store().values().files().iter());
-        node.disk.bad_bytes.retain(|(file, _)| files.iter().any(|(number, _)| number == file));
-        if !files.is_empty() && node.disk.bad_bytes.len() < BAD_BYTES_MAX {
-            let (number, file) = self.fetch_random.pick(&files);
-            let offset = self.fetch_random.below(file.length());
-            node.disk
-                .bad_bytes
-                .insert((number, self.fetch_random.pick(&[offset, offset, MISSING])));
+        let all = replica.store().files();
+        let revision = replica.store().revision();
+        node.disk.bad_bytes.retain(|(file, _)| all.numbers().any(|number| number == *file));
+        let is_journal = node.undo.is_some() && self.storage_random.chance(JOURNAL_PPM);
+        let files: Vec<_> =
+            if is_journal { all.journal().collect() } else { all.values().iter().collect() };
+        if files.is_empty() || node.disk.bad_bytes.len() >= BAD_BYTES_MAX {
+            return;
+        }
+        let (number, file) = self.fetch_random.pick(&files);
+        let offset = self.fetch_random.below(file.length());
+        node.disk.bad_bytes.insert((number, self.fetch_random.pick(&[offset, offset, MISSING])));
+        if is_journal {
+            self.excuse_corrupt_journal(index, revision);
+        } else {
             self.checker.on_corrupt_value_file(node.id);
         }
     }
@@ -82,9 +90,9 @@ impl Sim {
         };
         self.hold_clone(index, CloneHolder::Backup(id));
         let node = &self.nodes[index];
-        let Err(corruption) = with_bad_bytes(self.bad_bytes_of(index), || {
-            snapshot.store.values().verify(&snapshot.store.live_values())
-        }) else {
+        let Err(corruption) =
+            with_bad_bytes(self.bad_bytes_of(index), || snapshot.store.verify_values())
+        else {
             return Ok(());
         };
         self.checker.check_corruption(node.id)?;
@@ -113,6 +121,8 @@ impl Sim {
             }
         }
         let is_corrupt = |it: &(_, _)| it.1 == Err(Error::CorruptValue);
+        let is_lost = |(_, response): &(_, _)| matches!(response, Err(Error::LostChange { .. }));
+        self.coverage.sometimes.hit_if(effects.reply.iter().any(is_lost), Point::UndoValueLost);
         self.coverage.sometimes.hit_if(effects.reply.iter().any(is_corrupt), Point::ValueCorrupt);
     }
 }

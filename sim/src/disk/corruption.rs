@@ -7,7 +7,7 @@
 
 use crate::disk::files::{Files, SnapshotFile};
 use crate::disk::pages::Pages;
-use crate::disk::{Disk, SECTOR_BYTES};
+use crate::disk::{Disk, Found, SECTOR_BYTES};
 use crate::faults::CorruptionKind;
 use crate::random::{Purpose, Random};
 use raft_kv_core::bytes::Bytes;
@@ -30,6 +30,7 @@ struct Record {
 enum Target {
     Identity,
     Snapshot(EntryId),
+    Journal(u64),
     Segment(u64),
 }
 
@@ -42,13 +43,20 @@ impl Disk {
         // The check for stale records is meaningless on a corrupt log, so disable it.
         self.interrupted.clear();
         let random = &mut Random::new(seed.into(), Purpose::Disk);
-        let changed = match self.target(random) {
+        let changed = match self.target(&found, random) {
             None => false,
             Some(Target::Identity) => {
                 self.synced.identity.is_corrupt = self.has_valid_segment_header();
                 self.synced.identity.is_corrupt
             }
             Some(Target::Snapshot(name)) => self.corrupt_snapshot(name, kind, random),
+            Some(Target::Journal(number)) => {
+                let original = self.synced.values.content(number);
+                let bytes = corrupted(&original, kind, random, || None);
+                let is_changed = bytes.as_deref() != Some(&original[..]);
+                self.synced.values.replace(number, bytes.map(Bytes::from));
+                is_changed
+            }
             Some(Target::Segment(number)) => {
                 let records = self.synced.records(&found.replayed.tail);
                 self.corrupt_segment(number, &records, kind, random)
@@ -58,10 +66,17 @@ impl Disk {
         changed
     }
 
-    fn target(&self, random: &mut Random) -> Option<Target> {
+    fn target(&self, found: &Found, random: &mut Random) -> Option<Target> {
         let Files { segments, snapshots, .. } = &self.synced;
         let snapshots: Vec<Target> = snapshots.keys().copied().map(Target::Snapshot).collect();
         let segments: Vec<Target> = segments.keys().copied().map(Target::Segment).collect();
+        let files = found.snapshot.as_ref().map(|snapshot| snapshot.store.files());
+        let journal = files.iter().flat_map(|files| files.journal());
+        let snapshots = if random.chance(500_000) {
+            snapshots
+        } else {
+            journal.map(|(number, _)| Target::Journal(number)).collect()
+        };
         let kinds = [snapshots, segments.clone(), segments, vec![Target::Identity]];
         let kinds: Vec<_> = kinds.into_iter().filter(|files| !files.is_empty()).collect();
         let files = random.pick(&kinds);
@@ -81,23 +96,8 @@ impl Disk {
         random: &mut Random,
     ) -> bool {
         let original = self.synced.snapshots[&name].read();
-        let bytes = match kind {
-            CorruptionKind::DeleteFile => None,
-            CorruptionKind::FlipBit => Some(with_flipped_bit(&original, 0..original.len(), random)),
-            CorruptionKind::ZeroSector => {
-                let sector = sector(&original, 0..original.len(), random);
-                Some(with_replaced(&original, sector.clone(), &vec![0; sector.len()]))
-            }
-            CorruptionKind::Truncate => {
-                Some(original[..random.below(original.len() as u64) as usize].to_vec())
-            }
-            CorruptionKind::StaleSector => {
-                // Replace the whole file with an older snapshot.
-                let backup =
-                    self.backup.as_ref().into_iter().flat_map(|backup| backup.snapshots.values());
-                backup.last().map(SnapshotFile::read)
-            }
-        };
+        let older = self.backup.iter().flat_map(|backup| backup.snapshots.values());
+        let bytes = corrupted(&original, kind, random, || older.last().map(SnapshotFile::read));
         if bytes.as_ref() == Some(&original) {
             return false;
         }
@@ -176,6 +176,29 @@ impl Disk {
         };
         let bytes = file.read();
         bytes.get(start..start + sector.len()).map_or_else(|| vec![0; sector.len()], <[u8]>::to_vec)
+    }
+}
+
+/// The content of a file after this `kind` of corruption, or `None` if it is gone. `stale` returns
+/// an older file that takes its place.
+fn corrupted(
+    original: &[u8],
+    kind: CorruptionKind,
+    random: &mut Random,
+    stale: impl FnOnce() -> Option<Vec<u8>>,
+) -> Option<Vec<u8>> {
+    match kind {
+        _ if original.is_empty() => None,
+        CorruptionKind::DeleteFile => None,
+        CorruptionKind::FlipBit => Some(with_flipped_bit(original, 0..original.len(), random)),
+        CorruptionKind::ZeroSector => {
+            let sector = sector(original, 0..original.len(), random);
+            Some(with_replaced(original, sector.clone(), &vec![0; sector.len()]))
+        }
+        CorruptionKind::Truncate => {
+            Some(original[..random.below(original.len() as u64) as usize].to_vec())
+        }
+        CorruptionKind::StaleSector => stale(),
     }
 }
 

@@ -6,8 +6,7 @@ use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{EntryId, Index};
-use raft_kv_core::replica::storage::flush_values;
-use raft_kv_core::values::FileSet;
+use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{self, Op, ReplayError, SEGMENT_HEADER_BYTES, Snapshot};
 use std::collections::BTreeMap;
@@ -37,7 +36,7 @@ pub(super) struct Files {
     pub(super) purged: Index,
 }
 
-/// A local snapshot that has been stored with its value files.
+/// A local snapshot that has been stored with its files.
 #[derive(Clone, Debug)]
 pub(crate) struct Checkpoint {
     /// Its store lists those files.
@@ -116,22 +115,20 @@ impl Files {
         Ok(replay)
     }
 
-    /// Writes the value files for a local snapshot. While there are faults, every other one has
+    /// Writes the files for a local snapshot. While there are faults, every other one has
     /// little room for rewrites. Returns whether this one had enough.
-    pub(super) fn flush_values(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
+    pub(super) fn write_files(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
         let has_room = self.always_has_room || meta.last.index.0.is_multiple_of(2);
-        let free_bytes =
-            if has_room { u64::MAX } else { store.footprint().checkpoint_bytes() + 1_000 };
-        flush_values(store, &mut self.values, free_bytes).expect("the disk has space");
+        let free_bytes = if has_room { u64::MAX } else { store.checkpoint_bytes() + 1_000 };
+        store.write_files(&mut self.values, free_bytes).expect("the disk has space");
         has_room
     }
 
     pub(super) fn execute(&mut self, op: Op) {
         match op {
             Op::StoreSnapshot(mut snapshot) => {
-                let had_room = self.flush_values(&mut snapshot);
-                let files = snapshot.store.values().files();
-                self.values.on_stored(files);
+                let had_room = self.write_files(&mut snapshot);
+                self.values.on_stored(&snapshot.store.files());
                 let snapshot: Arc<Snapshot> = snapshot.into();
                 self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.clone()));
                 self.unreported = Some(Checkpoint { snapshot, had_room });
@@ -139,7 +136,7 @@ impl Files {
             Op::Receive { offset: 0, bytes } => self.received = vec![bytes],
             Op::Receive { bytes, .. } => self.received.push(bytes),
             Op::StoreReceived(last) => {
-                self.values.on_stored(&FileSet::default());
+                self.values.on_stored(&StoreFiles::default());
                 let chunks = std::mem::take(&mut self.received);
                 let bytes = chunks.iter().map(|chunk| &chunk[..]).collect::<Vec<_>>().concat();
                 self.snapshots.insert(last, SnapshotFile::Encoded(bytes.into()));

@@ -1,13 +1,16 @@
-//! The value files of a simulated data directory, and their corruption.
+//! The value files and the journal of a simulated data directory, and their corruption.
 //!
 //! A store holds the content of its files, and every earlier state of a run shares that. Corruption
 //! is therefore not written into it. It belongs to the [`Disk`](super::Disk), and affects only what
 //! the node reads [within](with_bad_bytes) its own work. The checker reads the intact bytes.
 
+use crate::random::Random;
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::files::{Directory, FileId, FileKind, MemoryDirectory, SharedFile};
+use raft_kv_core::id::Revision;
 use raft_kv_core::store::Store;
-use raft_kv_core::values::{FileSet, MemoryValues, SharedFile, ValueDirectory};
+use raft_kv_core::store::journal::StoreFiles;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,17 +42,20 @@ pub(crate) fn lacks_a_file(store: &Store) -> bool {
 /// The files that are on the disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ValueFiles {
-    files: MemoryValues,
+    files: MemoryDirectory,
     last_number: u64,
     /// The files that were there when the latest snapshot was stored, and that it does not list.
     obsolete: Vec<u64>,
+    /// The files of the committed snapshot.
+    committed: StoreFiles,
 }
 
 impl ValueFiles {
     /// Notes that a snapshot with these files has been stored.
-    pub(crate) fn on_stored(&mut self, listed: &FileSet) {
-        let is_listed = |number: &u64| listed.iter().any(|(it, _)| it == *number);
-        self.obsolete = self.files.keys().copied().filter(|number| !is_listed(number)).collect();
+    pub(crate) fn on_stored(&mut self, listed: &StoreFiles) {
+        let listed = BTreeSet::from_iter(listed.numbers());
+        self.obsolete =
+            self.files.keys().copied().filter(|number| !listed.contains(number)).collect();
     }
 
     /// Deletes the files that this snapshot has made obsolete. Returns whether there were any.
@@ -57,22 +63,62 @@ impl ValueFiles {
         self.obsolete.iter().for_each(|number| _ = self.files.remove(number));
         !std::mem::take(&mut self.obsolete).is_empty()
     }
+
+    /// Notes that the node has started from a snapshot with these files, or has committed one.
+    pub(crate) fn on_committed(&mut self, listed: &StoreFiles) {
+        self.committed = listed.clone();
+    }
+
+    /// Deletes some of the files that neither the store's `own` files hold, nor a driver that has
+    /// `released` the undo history up to that revision. A real node may have done that at any time.
+    /// Returns whether there were any.
+    pub(crate) fn delete_unheld(
+        &mut self,
+        own: &StoreFiles,
+        released: Revision,
+        random: &mut Random,
+    ) -> bool {
+        let mut held = std::mem::take(&mut self.committed);
+        let mut unheld = BTreeSet::from_iter(held.numbers());
+        held.give_up_undo(released);
+        held.numbers().chain(own.numbers()).for_each(|number| _ = unheld.remove(&number));
+        unheld.retain(|_| random.chance(500_000));
+        unheld.iter().for_each(|number| _ = self.files.remove(number));
+        !unheld.is_empty()
+    }
+
+    /// The total length of the files in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.files.values().map(|file| file.length()).sum()
+    }
+
+    /// Replaces the content of a file, or removes it.
+    pub(crate) fn replace(&mut self, number: u64, content: Option<Bytes>) {
+        self.files.remove(&number);
+        self.files.extend(content.map(|content| (number, content)));
+    }
+
+    /// The content of a file, which is empty if that is missing.
+    pub(crate) fn content(&self, number: u64) -> Bytes {
+        self.files.get(&number).cloned().unwrap_or_default()
+    }
 }
 
-impl ValueDirectory for ValueFiles {
-    fn open(&self, number: u64) -> SharedFile {
-        Arc::new(File { number, bytes: self.files.get(&number).cloned().unwrap_or_default() })
+impl Directory for ValueFiles {
+    fn open(&self, FileId { number, .. }: FileId) -> SharedFile {
+        Arc::new(File { number, bytes: self.content(number) })
     }
 
     fn create(
         &mut self,
+        kind: FileKind,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> Result<(u64, SharedFile), NoSpace> {
-        let mut new = MemoryValues::new();
-        new.create(write)?;
+        let mut new = MemoryDirectory::new();
+        new.create(kind, write)?;
         self.last_number += 1;
         self.files.extend(new.into_values().map(|bytes| (self.last_number, bytes)));
-        Ok((self.last_number, self.open(self.last_number)))
+        Ok((self.last_number, self.open(FileId { number: self.last_number, kind })))
     }
 }
 
@@ -86,15 +132,15 @@ impl ReadAt for File {
         self.bytes.length()
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
         if BAD_BYTES.with_borrow(|bad_bytes| bad_bytes.contains(&(self.number, MISSING))) {
             return Err(Corrupt);
         }
-        let mut read = self.bytes.read(offset, bytes)?;
-        let range = (self.number, offset)..(self.number, offset + bytes as u64);
+        self.bytes.read(offset, buffer)?;
+        let range = (self.number, offset)..(self.number, offset + buffer.len() as u64);
         BAD_BYTES.with_borrow(|bad_bytes| {
-            bad_bytes.range(range).for_each(|(_, at)| read[(at - offset) as usize] ^= 1);
+            bad_bytes.range(range).for_each(|(_, at)| buffer[(at - offset) as usize] ^= 1);
         });
-        Ok(read)
+        Ok(())
     }
 }

@@ -1,9 +1,10 @@
-//! The model's lists of leases by owner.
+//! The model's lists of leases by owner, and the interval of its ticks.
 
-use crate::model::{ITEM_BYTES, Model, State};
+use crate::model::{ITEM_BYTES, LEASE_GAP_MAX_US, Model, SECOND_US, State};
 use raft_kv_core::api::{LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage};
 use raft_kv_core::error::Limit;
 use raft_kv_core::id::LeaseId;
+use raft_kv_core::request::Reply;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -21,6 +22,39 @@ impl State {
             OwnerUsage { owner: owner.clone(), leases, quota_bytes: own + leases * LEASE_BYTES }
         });
         owners.collect()
+    }
+}
+
+impl State {
+    /// How long the leader may go without a tick: a 64th of the time until a lease runs out.
+    pub(super) fn tick_interval_us(&self) -> u64 {
+        let left_us = self.leases.values().map(|lease| lease.left_us).min().unwrap_or(0);
+        (LEASE_GAP_MAX_US / 2).max(u64::try_from(left_us).unwrap_or(0) / 64)
+    }
+
+    /// The `expected` reply to a read of leases, with those of the remaining times in `found` that
+    /// a node may report. It deducts the time since the last command, up to an interval.
+    pub(super) fn with_idle_time(&self, expected: &Reply, found: &Reply) -> Option<Reply> {
+        let allow = |id: LeaseId, expected: &mut u64, found: u64| {
+            let left_us = u64::try_from(self.leases[&id].left_us).unwrap_or(0);
+            let least = left_us.saturating_sub(self.tick_interval_us()) / SECOND_US;
+            *expected = found.max(least).min(*expected);
+        };
+        match (expected, found) {
+            (Reply::Lease(expected), Reply::Lease(found)) => {
+                let mut lease = expected.clone();
+                allow(lease.id, &mut lease.remaining, found.remaining);
+                Some(Reply::Lease(lease))
+            }
+            (Reply::LeasePage(expected), Reply::LeasePage(found)) => {
+                let mut page = expected.clone();
+                for (lease, found) in page.leases.iter_mut().zip(&found.leases) {
+                    allow(lease.id, &mut lease.remaining, found.remaining);
+                }
+                Some(Reply::LeasePage(page))
+            }
+            _ => None,
+        }
     }
 }
 

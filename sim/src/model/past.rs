@@ -37,6 +37,11 @@ impl Model {
     ) -> Response {
         let without_undo = self.read_as(caller, index, read);
         let is_denied = matches!(without_undo, Err(Error::Auth { .. }));
+        if let (Ok(expected), Ok(found)) = (&without_undo, response)
+            && let Some(allowed) = self.state(index).with_idle_time(expected, found)
+        {
+            return Ok(allowed);
+        }
         if is_denied || !matches!(read, Read::History { .. } | Read::Changes(_)) {
             return without_undo;
         }
@@ -82,7 +87,7 @@ impl Model {
         })
     }
 
-    /// `found` is the node's own page, if it may have read undo files.
+    /// `found` is the node's own page, if it may have read its journal.
     fn history_page(
         &self,
         state: &State,

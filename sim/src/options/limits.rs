@@ -64,6 +64,8 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         paced_bytes_min: default.paced_bytes_min,
         scrub_pause_min: default.scrub_pause_min,
         checkpoint_retry_pause: default.checkpoint_retry_pause,
+        checkpoint_delay_max: default.checkpoint_delay_max,
+        scanned_blocks_max: default.scanned_blocks_max,
     }
 }
 
@@ -76,6 +78,7 @@ pub(super) fn values(random: &mut Random) -> ValueLimits {
         dirty_bytes_max: random.pick(&[1 << 10, 8 << 10, default.dirty_bytes_max]),
         block_bytes: random.pick(&[1, 40, default.block_bytes]),
         file_bytes: random.pick(&[50, 1 << 10, default.file_bytes]),
+        collected_bytes_per_key: random.pick(&[0, 0, 4, default.collected_bytes_per_key]),
     }
 }
 

@@ -58,7 +58,7 @@ pub enum Resource {
 pub enum StorageEvent {
     /// An administrator purges the history.
     Purge,
-    /// A byte of a value file is corrupted, or the whole file is lost.
+    /// A byte of a value file or a journal file is corrupted, or the whole file is lost.
     Corruption,
     /// A backup reads all values, and reports a file that it cannot read.
     Backup,
@@ -106,6 +106,8 @@ impl Options {
         let chosen = groups.into_iter().filter(|_| random.chance(event_ppm));
         let events = chosen.flatten().copied().collect();
         self.limits.checkpoint_retry_pause = timeout;
+        self.limits.checkpoint_delay_max = random.pick(&[Duration::ZERO, heartbeat, timeout]);
+        self.limits.scanned_blocks_max = random.pick(&[1, 4, 1_024]);
         let is_tight = memory_bytes < ROOMY_BYTES;
         self.storage = Some(StorageOptions {
             memory_bytes,

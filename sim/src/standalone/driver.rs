@@ -14,7 +14,7 @@ use raft_kv_core::error::Error;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::{Configuration, Durable, HardState, Member};
-use raft_kv_core::replica::storage::{DiskCapacity, StorageInput, UndoInput, flush_values};
+use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
 use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
@@ -108,8 +108,8 @@ impl<'a> Driver<'a> {
                 CheckFailure { property: Property::Recovery, facts: error.to_string() }
             })?;
         self.replica.step(self.now, Input::SupportedVersion(NODE, self.cluster_version_max));
-        if let Some(history) = self.undo.open(self.replica.applied_index(), &mut self.sometimes) {
-            self.replica.step(self.now, Input::from(UndoInput::Opened(history.into())));
+        if let Some(settings) = self.undo.open(self.replica.applied_index()) {
+            self.replica.step(self.now, StorageInput::Undo(settings).into());
         }
         let memory_bytes = self.capacity_bytes;
         let size = memory_bytes + memory_bytes / 8;
@@ -126,16 +126,26 @@ impl<'a> Driver<'a> {
         })
     }
 
-    /// Encodes and decodes the state, and restarts the replica with the result.
+    /// Encodes and decodes the state as a whole or a local snapshot, and restarts the replica with
+    /// the result.
     pub(super) fn reload(&mut self) -> Check {
         (self.trace)(format_args!("{}  reload", self.now));
         let Snapshot { meta, store } = self.replica.clone_state().expect("the state is loaded");
         let mut decoder = Decoder::for_node(self.config.limits.values);
-        let decoded = decoder.push(&snapshot::encode(&meta, &store));
-        let mut loaded = decoded.and_then(|()| decoder.finish()).map_err(|error| {
-            let facts = format!("the snapshot of entry {} cannot be read: {error}", meta.last);
-            CheckFailure { property: Property::Restore, facts }
-        })?;
+        let bytes = if self.requests.is_multiple_of(3) {
+            snapshot::encode(&meta, &store)
+        } else {
+            let mut checkpoint = Snapshot { meta: meta.clone(), store: store.clone() };
+            checkpoint.store.write_files(&mut self.values, u64::MAX).expect("the disk has space");
+            let chunk = snapshot::Encoder::local(checkpoint, usize::MAX).chunk(0);
+            chunk.ok().flatten().expect("a local snapshot reads no value").0
+        };
+        let decoded = decoder.push(&bytes);
+        let mut loaded =
+            decoded.and_then(|()| decoder.finish_in(&self.values, &|| true)).map_err(|error| {
+                let facts = format!("the snapshot of entry {} cannot be read: {error}", meta.last);
+                CheckFailure { property: Property::Restore, facts }
+            })?;
         loaded.store.values_mut().spill(&mut self.values).expect("the disk has space");
         self.checker.on_snapshot_read(NODE, meta.last.index, &loaded.store)?;
         let summary = |it: &Store| {
@@ -233,21 +243,14 @@ impl<'a> Driver<'a> {
             if let Some((_, response)) = effects.reply.pop() {
                 self.last_reply = response.ok();
             }
-            let mut inputs = Vec::new();
-            for task in effects.undo {
-                let reports = self.undo.execute(task, &mut self.sometimes);
-                inputs.extend(reports.into_iter().map(Input::from));
-            }
-            inputs.extend(
-                effects.jobs.into_iter().map(|it| Input::JobDone(it.run(&self.undo.files))),
-            );
+            let results = effects.jobs.into_iter().map(|job| Input::JobDone(job.run()));
+            let mut inputs = Vec::from_iter(results);
             if let Some(write) = effects.write {
                 self.checker.on_sync(NODE, write.seq)?;
                 inputs.push(Input::Persisted(write.seq));
                 if let Some(Snapshot { mut store, .. }) = write.snapshot.map(|snapshot| *snapshot) {
-                    flush_values(&mut store, &mut self.values, u64::MAX)
-                        .expect("the disk has space");
-                    let files = store.values().files().clone();
+                    store.write_files(&mut self.values, u64::MAX).expect("the disk has space");
+                    let files = store.files();
                     inputs
                         .push(StorageInput::CheckpointCommitted { files, first_segment: 0 }.into());
                 }

@@ -290,6 +290,7 @@ fn view<'a>(
         vote: Some(NodeId(node.vote)),
         followers: node.leads.then_some(followers),
         leader_since: None,
+        has_leader: node.leads,
         commit: Index(node.commit),
         applied: Index(node.applied),
         snapshot: node.snapshot,

@@ -176,7 +176,7 @@ impl<S: Storage> Node<S> {
         let mut last = None;
         for write in self.unsynced.drain(..count.min(self.unsynced.len())) {
             last = Some(write.seq);
-            let files = write.snapshot.as_ref().map(|taken| taken.store.values().files().clone());
+            let files = write.snapshot.as_ref().map(|taken| taken.store.files());
             self.storage.write(write);
             if let (Some(files), Some(replica)) = (files, &mut self.replica) {
                 // A replica's time never goes back, so this leaves it as it is.

@@ -69,6 +69,7 @@ pub fn classify(sim: &Sim, flight: &Flight) -> (MessageKind, Option<bool>, Term)
             | PeerBody::Inquire { .. }
             | PeerBody::Withdraw { .. }
             | PeerBody::Subscribe
+            | PeerBody::RequestTick
             | PeerBody::Profile(_)
             | PeerBody::Quota(_)
             | PeerBody::Repair(_)

@@ -6,7 +6,6 @@ use crate::id::Ticket;
 use crate::raft::{Durable, Member};
 use crate::replica::{Effects, Envelope, Input, PeerBody, Replica};
 use crate::request::{Consistency, Request, Response};
-use crate::store::undo::MemoryDirectory;
 use StateCheckResult::{Diverged, NoMajority, Verified};
 use std::time::Duration;
 
@@ -59,10 +58,7 @@ impl Cluster {
                 let Effects { write, send, jobs, .. } = node.effects();
                 self.jobs += jobs.len();
                 self.inputs.extend(write.map(|write| (index, Input::Persisted(write.seq))));
-                self.inputs.extend(
-                    jobs.into_iter()
-                        .map(|job| (index, Input::JobDone(job.run(&MemoryDirectory::new())))),
-                );
+                self.inputs.extend(jobs.into_iter().map(|job| (index, Input::JobDone(job.run()))));
                 self.inputs.extend(
                     send.into_iter()
                         .map(|envelope| (envelope.to.0 as usize - 1, Input::Peer(envelope))),

@@ -1,17 +1,18 @@
 //! Decides when a checkpoint starts, and leads it to its commit.
 //!
-//! A *checkpoint* is the node's own snapshot on disk, together with the value files that it lists.
-//! It lets the node retire the log up to its last entry, and evict the values that were dirty. The
-//! log has the same information until then, so no write waits for a checkpoint to become durable.
+//! A *checkpoint* is the node's own snapshot on disk, together with the journal and the value files
+//! that it lists. It lets the node retire the log up to its last entry, evict the values that were
+//! dirty, and free the compacted changes. The log has the same information until then, so no write
+//! waits for a checkpoint to become durable.
 //!
 //! ```text
-//! Idle --> Preparing --> AwaitingUndo --> Committing --> Idle
+//! Idle --> Preparing --> Committing --> Idle
 //!           |  ^  |
 //!           v  |  '--> Abandoned --> Idle     (a leader's snapshot has replaced the store)
 //!          Failed
 //! ```
 
-use crate::id::Index;
+use crate::id::Revision;
 use crate::raft::LogSize;
 use crate::replica::state::State;
 use crate::replica::storage::protocol::{Shortage, StorageTask};
@@ -19,7 +20,7 @@ use crate::replica::storage::space::log_bytes_max;
 use crate::replica::storage::undo::Undo;
 use crate::store::Store;
 use crate::time::Instant;
-use crate::values::FileSet;
+use std::time::Duration;
 
 /// A node's checkpoints, and what has happened since the latest.
 #[derive(Clone, Debug, Default)]
@@ -29,40 +30,35 @@ pub(in crate::replica) struct Checkpoints {
     has_loan: bool,
     /// The entries that were applied since the latest checkpoint was taken.
     log: LogSize,
-    /// The size of the store without its large values in that checkpoint, in bytes.
-    index_bytes: u64,
     /// The [running total](crate::values::Values::added_bytes) of new values at that checkpoint.
     added_bytes: u64,
-    /// The length of the values in the files, before compression.
-    file_bytes: u64,
     /// Whether the driver has asked for a checkpoint.
     is_requested: bool,
-    /// Whether a checkpoint would improve the value files, even without any new entry.
+    /// Whether a checkpoint would improve the files, even without any new entry.
     needs_flush: bool,
     /// Whether the store has finished collecting garbage, and so may be much smaller than its
-    /// files.
+    /// log.
     has_collected: bool,
+    /// A horizon of the value files, and how many bytes rewrites would free at it.
+    collectable: (Revision, u64),
+    /// Since when a checkpoint would release anything.
+    releasable_since: Option<Instant>,
+    /// Whether the latest checkpoint has failed or was skipped.
+    has_failed: bool,
 }
 
-/// How far the driver has come with a checkpoint. `last` is the index of its last entry.
+/// How far the driver has come with a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
     Idle,
     /// The driver is writing its files.
     Preparing {
-        last: Index,
         is_retry: bool,
     },
     /// The disk had no room for them. The driver keeps the snapshot for another attempt.
     Failed {
-        last: Index,
         retry_at: Instant,
-    },
-    /// Its commit will retire the part of the log that has the compacted changes, so it waits until
-    /// the undo files have them.
-    AwaitingUndo {
-        last: Index,
     },
     Committing,
     /// The driver is still writing its files, but it must never be committed.
@@ -79,44 +75,86 @@ impl Checkpoints {
             return false;
         }
         let is_requested = std::mem::take(&mut self.is_requested);
-        let has_shrunk = std::mem::take(&mut self.has_collected) && self.check_excess(state);
+        let has_shrunk = std::mem::take(&mut self.has_collected) && self.has_excess_log(state);
         let should_cut_log = is_requested || has_shrunk || self.has_grown(state);
-        self.needs_flush || (should_cut_log && self.log.entries > 0)
+        self.needs_flush || (should_cut_log && self.log.entries > 0) || self.is_release_due(state)
     }
 
     /// Whether the dirty values take much memory, or the log much space.
     fn has_grown(&self, state: &State) -> bool {
         let limits = &state.config.limits;
         let added_bytes = state.store.values().added_bytes().saturating_sub(self.added_bytes);
-        // The thresholds grow with the keys, so that checkpoints never write more than the log
-        // does.
-        let scale = (self.index_bytes / limits.snapshot_log_bytes.max(1) as u64).max(1);
         added_bytes > limits.values.dirty_bytes_max / 2
-            || self.log.entries / scale >= limits.snapshot_log_entries
-            || self.log.bytes as u64 / scale >= limits.snapshot_log_bytes as u64
+            || self.log.entries >= limits.snapshot_log_entries
+            || self.log.bytes >= limits.snapshot_log_bytes
             || self.log.memory() as u64 >= log_bytes_max(state)
     }
 
-    /// After a compaction, the disk may hold mostly data that is gone. Returns whether that is so,
-    /// and asks for a flush if it is true of the value files alone.
-    fn check_excess(&mut self, state: &State) -> bool {
+    /// Whether the log has mostly data that a compaction has removed.
+    fn has_excess_log(&self, state: &State) -> bool {
         let slack_bytes = state.config.limits.snapshot_log_bytes / 8;
-        let bytes_max = (3 * state.store.footprint().data_bytes() + slack_bytes) as u64;
-        self.needs_flush |= self.file_bytes > bytes_max;
-        self.index_bytes + self.log.bytes as u64 + self.file_bytes > bytes_max
+        self.log.bytes > 3 * state.store.footprint().data_bytes() + slack_bytes
+    }
+
+    /// Whether a checkpoint should start for what it releases: the memory of compacted changes that
+    /// the journal lacks, and the space of dead values.
+    ///
+    /// It is due at once if those changes threaten to stall the node. Otherwise it waits for longer
+    /// the less it would release, so that frequent small compactions do not cause as many small
+    /// files: for a second if that is as much as a full log, and for ten if it is a tenth.
+    fn is_release_due(&mut self, state: &State) -> bool {
+        let State { store, config, .. } = state;
+        let files = store.values().files();
+        if self.collectable.0 != files.horizon() {
+            self.collectable = (files.horizon(), store.collectable_bytes());
+        }
+        let garbage_bytes = store.unjournaled_garbage_bytes();
+        let bytes = garbage_bytes + files.obsolete_bytes() + self.collectable.1;
+        if bytes == 0 {
+            self.releasable_since = None;
+            return false;
+        }
+        let seconds = (config.limits.snapshot_log_bytes as u64).div_ceil(bytes);
+        let delay = Duration::from_secs(seconds).min(config.limits.checkpoint_delay_max);
+        let is_urgent = garbage_bytes > 0 && !self.has_failed && store.has_backlog(&config.limits);
+        is_urgent || state.now >= *self.releasable_since.get_or_insert(state.now) + delay
+    }
+
+    /// The oldest revision that must stay in memory, until a checkpoint has added the later ones to
+    /// the journal.
+    ///
+    /// Freeing more leaves a gap. That costs the `undo` history, so a node that has one would
+    /// rather stall, unless its disk is full. Then a new base may even be the smaller checkpoint,
+    /// because deletes are what makes room.
+    pub(super) fn pinned_revision(&self, state: &State, undo: &Undo) -> Option<Revision> {
+        let store = &state.store;
+        let journaled = store.journaled_revision()?;
+        if journaled >= store.compact_revision() {
+            return Some(journaled);
+        }
+        let has_no_room = matches!(self.stage, Stage::Failed { .. }) || self.is_retrying();
+        if has_no_room
+            && store.base_bytes() < store.checkpoint_bytes().min(store.unjournaled_garbage_bytes())
+        {
+            return None;
+        }
+        let may_stall =
+            undo.settings().is_some() && !self.has_failed && !state.raft.inspect().disk_is_full();
+        let affordable = store.oldest_affordable(&state.config.limits).filter(|_| !may_stall);
+        Some(journaled.max(affordable.unwrap_or_default()))
     }
 
     /// Records that the replica has cloned its present store for a checkpoint.
     pub(in crate::replica) fn on_taken(&mut self, store: &Store) {
         self.log = LogSize::default();
         self.needs_flush = false;
-        self.index_bytes = store.footprint().index_bytes();
         self.added_bytes = store.values().added_bytes();
+        self.collectable = (store.values().files().horizon(), 0);
+        self.releasable_since = None;
     }
 
     /// Records that the replica has loaded `store` from the disk.
     pub(in crate::replica) fn on_loaded(&mut self, store: &Store) {
-        self.index_bytes = store.footprint().index_bytes();
         self.added_bytes = store.values().added_bytes() - store.values().dirty_bytes();
     }
 
@@ -126,9 +164,8 @@ impl Checkpoints {
     }
 
     /// Records the files that the store has after a checkpoint or a load.
-    pub(in crate::replica) fn on_new_files(&mut self, files: &FileSet) {
-        self.file_bytes = files.value_bytes();
-        self.needs_flush |= files.needs_flush();
+    pub(in crate::replica) fn on_new_files(&mut self, store: &Store) {
+        self.needs_flush |= store.values().files().needs_flush() || store.has_corrupt_journal();
     }
 
     pub(in crate::replica) fn on_garbage_collected(&mut self) {
@@ -140,7 +177,7 @@ impl Checkpoints {
         self.is_requested = true;
     }
 
-    /// Asks for a checkpoint in any case, for the sake of the value files.
+    /// Asks for a checkpoint in any case, for the sake of the files.
     pub(in crate::replica) fn request_flush(&mut self) {
         self.needs_flush = true;
     }
@@ -171,33 +208,26 @@ impl Checkpoints {
         matches!(self.stage, Stage::Preparing { .. } | Stage::Failed { .. } | Stage::Abandoned)
     }
 
-    /// Hands the driver the checkpoint that ends with entry `last`, in place of any that has
+    /// Hands the driver a checkpoint, in place of any that has
     /// failed. Returns `false`, and asks for a later one, if the driver is busy.
-    pub(super) fn begin(&mut self, last: Index) -> bool {
+    pub(super) fn begin(&mut self) -> bool {
         // A retry can have started while Raft was waiting for room to write this one's entries.
         if self.is_in_progress() {
             self.request_flush();
             return false;
         }
-        self.stage = Stage::Preparing { last, is_retry: false };
+        self.stage = Stage::Preparing { is_retry: false };
         true
     }
 
-    pub(super) fn on_prepared(&mut self, undo: &mut Undo, tasks: &mut Vec<StorageTask>) {
+    pub(super) fn on_prepared(&mut self, tasks: &mut Vec<StorageTask>) {
         match self.stage {
-            Stage::Preparing { last, .. } if undo.add_barrier(last) => {
-                self.stage = Stage::AwaitingUndo { last };
+            Stage::Preparing { .. } => {
+                self.stage = Stage::Committing;
+                tasks.push(StorageTask::CommitCheckpoint);
             }
-            Stage::Preparing { .. } => self.commit(tasks),
             Stage::Abandoned => self.discard(tasks),
             _ => {}
-        }
-    }
-
-    /// Commits the checkpoint that ends with entry `last`, if it has been waiting for this barrier.
-    pub(super) fn on_barrier(&mut self, last: Index, tasks: &mut Vec<StorageTask>) {
-        if self.stage == (Stage::AwaitingUndo { last }) {
-            self.commit(tasks);
         }
     }
 
@@ -211,7 +241,10 @@ impl Checkpoints {
         lendable: Option<usize>,
         tasks: &mut Vec<StorageTask>,
     ) {
-        let Stage::Preparing { last, .. } = self.stage else { return self.discard(tasks) };
+        if self.is_abandoned() {
+            return self.discard(tasks);
+        }
+        self.has_failed = true;
         let mut retry_at = state.now;
         match lendable {
             _ if shortage.is_deleting => {}
@@ -224,24 +257,25 @@ impl Checkpoints {
                 retry_at = state.now + state.config.limits.checkpoint_retry_pause;
             }
         }
-        self.stage = Stage::Failed { last, retry_at };
+        self.stage = Stage::Failed { retry_at };
     }
 
     /// Retries the failed checkpoint if its time has come, and returns whether it has.
     pub(super) fn poll_retry(&mut self, state: &State, tasks: &mut Vec<StorageTask>) -> bool {
-        let Stage::Failed { last, retry_at } = self.stage else { return false };
+        let Stage::Failed { retry_at } = self.stage else { return false };
         // A newer checkpoint is about to replace this one, if the disk can take its entries.
         let raft = state.raft.inspect();
         if state.now < retry_at || (raft.has_snapshot_to_write() && !raft.disk_is_full()) {
             return false;
         }
-        self.stage = Stage::Preparing { last, is_retry: true };
+        self.stage = Stage::Preparing { is_retry: true };
         tasks.push(StorageTask::RetryCheckpoint);
         true
     }
 
-    /// Records that the driver has committed or skipped the checkpoint.
-    pub(super) fn on_ended(&mut self, tasks: &mut Vec<StorageTask>) {
+    /// Records that the driver has committed the checkpoint, or else given it up.
+    pub(super) fn on_ended(&mut self, is_committed: bool, tasks: &mut Vec<StorageTask>) {
+        self.has_failed = !is_committed;
         self.stage = Stage::Idle;
         self.end_loan(tasks);
     }
@@ -251,21 +285,17 @@ impl Checkpoints {
     pub(super) fn on_store_replaced(&mut self, tasks: &mut Vec<StorageTask>) {
         match self.stage {
             Stage::Preparing { .. } => self.stage = Stage::Abandoned,
-            Stage::Failed { .. } | Stage::AwaitingUndo { .. } => self.discard(tasks),
+            Stage::Failed { .. } => self.discard(tasks),
             // A commit that has been ordered precedes the leader's snapshot in the log.
             Stage::Idle | Stage::Committing | Stage::Abandoned => {}
         }
         *self = Self { stage: self.stage, has_loan: self.has_loan, ..Self::default() };
     }
 
-    fn commit(&mut self, tasks: &mut Vec<StorageTask>) {
-        self.stage = Stage::Committing;
-        tasks.push(StorageTask::CommitCheckpoint);
-    }
-
     fn discard(&mut self, tasks: &mut Vec<StorageTask>) {
         tasks.push(StorageTask::DiscardCheckpoint);
-        self.on_ended(tasks);
+        self.stage = Stage::Idle;
+        self.end_loan(tasks);
     }
 
     fn end_loan(&mut self, tasks: &mut Vec<StorageTask>) {

@@ -16,8 +16,6 @@ const JOB_BYTES_PER_KEY: u64 = 256;
 pub enum CloneHolder {
     /// A [job](crate::replica::Job), until its result is stepped.
     Job,
-    /// The write of an undo file, until it is reported.
-    UndoWrite,
     /// The checkpoint, until it is prepared.
     Checkpoint,
     /// The [transfer](crate::replica::Fetch::Spool) of the snapshot that ends with this entry.
@@ -62,7 +60,7 @@ impl Clones {
         self.holders.is_empty() && !state.raft.inspect().has_snapshot_to_write()
     }
 
-    /// Whether a job, an undo write or a transfer may make a clone now.
+    /// Whether a job or a transfer may make a clone now.
     pub(in crate::replica) fn allows_new(&self) -> bool {
         !self.is_barred
     }

@@ -3,15 +3,17 @@
 use crate::id::{Index, Revision};
 use crate::replica::storage::clones::CloneHolder;
 use crate::replica::storage::space::{DiskCapacity, DiskSpace};
-use crate::store::undo::{UndoFailure, UndoFile, UndoHistory};
-use crate::values::{CorruptFile, FileSet};
+use crate::store::journal::StoreFiles;
+use crate::store::journal::undo::{Removal, UndoSettings};
+use crate::values::CorruptFile;
 
 /// Work on the disk. The driver executes the tasks in order, after the writes of the log that it
 /// already has, and before the write that comes with them. Only a commit may overtake those.
 ///
 /// A checkpoint begins with the [snapshot](crate::wal::DiskWrite::snapshot) of a write. The driver
-/// then *prepares* it in the background: it [flushes](super::flush_values) the values, and writes
-/// the snapshot to a temporary file. There is at most one checkpoint at a time.
+/// then *prepares* it in the background: it [writes the store's
+/// files](crate::store::Store::write_files), and then the snapshot to a temporary file. There is at
+/// most one checkpoint at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StorageTask {
     /// Makes the prepared checkpoint the one that a restart loads. The report is
@@ -44,6 +46,16 @@ pub enum StorageTask {
     /// Tells the holder of a clone that it has become costly. From now on it must wait for nothing
     /// but the disk, because the log will soon wait for it.
     Hurry(CloneHolder),
+    /// [Lets go](StoreFiles::give_up_undo) of the undo history up to a revision, in the committed
+    /// checkpoint and in one that has failed. Tells the operator if that is before its time.
+    ReleaseUndo {
+        /// The last revision that is lost.
+        until: Revision,
+        /// Why it is lost.
+        reason: Removal,
+    },
+    /// Tells the operator that the journal file with this number is corrupt, and is being replaced.
+    ReportCorruptJournal(u64),
 }
 
 /// What the driver reports about the disk, for [`Input::Storage`](crate::replica::Input::Storage).
@@ -58,15 +70,16 @@ pub enum StorageInput {
     CacheRoom(u64),
     /// The driver could not read a value from a clone of the store, as for a backup.
     Corruption(CorruptFile),
-    /// A report about the undo files.
-    Undo(UndoInput),
+    /// How to keep the undo history, reported before any other input. Without this, the node keeps
+    /// none.
+    Undo(UndoSettings),
     /// The files of the checkpoint are durable, and the driver has dropped its snapshot.
     CheckpointPrepared,
     /// A restart would load the checkpoint. A simple driver may store a checkpoint as part of its
-    /// write, after finishing all undo tasks so far, and then reports only this.
+    /// write, and then reports only this.
     CheckpointCommitted {
-        /// The value files that it lists.
-        files: FileSet,
+        /// The files that it lists.
+        files: StoreFiles,
         /// The first segment of the log that a restart still reads.
         first_segment: u64,
     },
@@ -94,19 +107,6 @@ pub enum StorageInput {
     /// No file has anything left that the purge of this entry has removed. The driver also reports
     /// its record of that at startup.
     PurgeComplete(Index),
-}
-
-/// What the driver reports about the undo files.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UndoInput {
-    /// The files that the node has found at startup. Without this, it keeps no undo history.
-    Opened(Box<UndoHistory>),
-    /// A file is durable.
-    Written(Box<UndoFile>),
-    /// The file that ends with this revision was not written.
-    Failed(Revision, UndoFailure),
-    /// All tasks before this [barrier](crate::store::undo::UndoTask::Barrier) are done.
-    BarrierPassed(Index),
 }
 
 /// The state of a disk on which a checkpoint has failed. Like after any write that finds the disk

@@ -1,11 +1,12 @@
 //! Removes every byte from before a [purge](crate::api::Write::Purge) from the node's files.
 //!
-//! Applying the purge drops the undo files, and checkpoints rewrite the value files. The log takes
+//! Applying the purge gives up the undo history. The next checkpoint starts a new journal, and
+//! checkpoints rewrite the value files. The log takes
 //! these steps:
 //!
 //! 1. It continues in a new segment, and no older one is recycled any more. A recycled segment
 //!    keeps its old records until they are overwritten.
-//! 2. Checkpoints follow until one has only purged value files, and has retired the older segments.
+//! 2. Checkpoints follow until one has only purged files, and has retired the older segments.
 //! 3. Once all files from before are deleted, the driver records that the purge is complete.
 //!
 //! After a crash, the node applies the purge again, finds no such record, and starts over.
@@ -13,8 +14,8 @@
 use crate::id::Index;
 use crate::replica::state::State;
 use crate::replica::storage::protocol::StorageTask;
+use crate::store::journal::StoreFiles;
 use crate::time::Instant;
-use crate::values::FileSet;
 use std::time::Duration;
 
 /// The pause between two checkpoints doubles up to this many times that after a failed one.
@@ -98,7 +99,7 @@ impl Purge {
     /// `files`, and has retired the segments before `first_segment`.
     pub(super) fn on_checkpoint(
         &mut self,
-        files: &FileSet,
+        files: &StoreFiles,
         first_segment: u64,
         tasks: &mut Vec<StorageTask>,
     ) {

@@ -1,12 +1,12 @@
-//! Reads all value files now and then, so that corruption is found while other nodes still have a
-//! copy.
+//! Reads all files that a restart needs now and then, so that corruption is found while there is
+//! still a copy: of a value on other nodes, and of the journal in memory.
 //!
 //! A *pass* reads one step at a time, at a rate that leaves the disk to the clients. The pause
 //! before the next pass grows with the data, up to a day.
 
+use crate::files::{Scrub, ScrubPosition};
 use crate::replica::state::State;
 use crate::time::Instant;
-use crate::values::{Scrub, ScrubPosition};
 use std::time::Duration;
 
 /// A step reads this many blocks' worth of bytes: 2 MiB by default.
@@ -38,21 +38,20 @@ impl Scrubber {
             return None;
         }
         let bytes = STEP_BLOCKS * state.config.limits.values.block_bytes.max(1) as u64;
-        let Some(step) =
-            self.due_at.and_then(|_| state.store.values().files().scrub_from(self.cursor, bytes))
+        let Some(step) = self.due_at.and_then(|_| state.store.scrub_from(self.cursor, bytes))
         else {
             let least = state.config.limits.scrub_pause_min;
             let pause = (STEP_PAUSE * PAUSE_FACTOR).saturating_mul(self.steps).min(PAUSE_MAX);
             *self = Self { due_at: Some(state.now + pause.max(least)), ..Self::default() };
             return None;
         };
-        self.cursor = step.end();
         self.is_running = true;
         self.steps = self.steps.saturating_add(1);
         Some(step)
     }
 
-    pub(in crate::replica) fn on_done(&mut self, state: &State) {
+    pub(in crate::replica) fn on_done(&mut self, state: &State, next: ScrubPosition) {
+        self.cursor = next;
         self.due_at = Some(state.now + STEP_PAUSE);
         self.is_running = false;
     }

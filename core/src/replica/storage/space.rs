@@ -1,23 +1,24 @@
-//! Divides the disk. Every rule about how much space something may take is in this file.
+//! Divides the disk. Every rule about how much space something may take is in this file, but for
+//! the room that a [checkpoint](crate::store::Store::write_files) leaves to its rewrites.
 //!
 //! | What | May take |
 //! |---|---|
 //! | The store, as the [disk limit](crate::error::Limit::Disk) counts it | A quarter of the disk |
 //! | The log since the latest checkpoint | Half of the memory limit |
-//! | The old values that one checkpoint rewrites | Half of what that checkpoint leaves free |
-//! | The undo files | A tenth of the disk, and no more than they leave free |
+//! | The undo history | A tenth of the disk, and no more than it leaves free |
 //! | The retired segments, for lagging nodes | An eighth of the log's disk, leaving two segments |
 //! | The temporary file of a transfer or a backup | All but one segment |
 //! | A checkpoint on a full disk | The space of all spare segments but one |
 //!
-//! The undo files, the retired segments and the temporary files are evicted when the disk runs
+//! The undo history, the retired segments and the temporary files are evicted when the disk runs
 //! short, so their space counts as available to the store.
 
 use crate::id::Index;
 use crate::replica::state::State;
-use crate::store::Store;
+use crate::time::Instant;
 use crate::wal::SEGMENT_BYTES;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// Besides the store, the disk must hold value files that are half dead, a snapshot on its way to
 /// or from another node, and the log.
@@ -30,6 +31,9 @@ const RESERVED_SEGMENTS: u64 = 4;
 const CHANGE_DIVISOR: u64 = 16;
 
 const UNDO_DIVISOR: u64 = 10;
+
+/// About how long it may take until files that the store has let go of are deleted.
+const DELETION_TIME: Duration = Duration::from_secs(10);
 
 const RETIRED_DIVISOR: u64 = 8;
 
@@ -72,13 +76,11 @@ pub struct DiskSpace {
     pub data: Volume,
     /// That of the log, which is usually the same.
     pub log: Volume,
-    /// A lower bound on the node's files in the data directory, without the undo files. There are
+    /// A lower bound on the node's files in the data directory. There are
     /// two bounds because the files change during the measurement.
     pub own_bytes_min: u64,
     /// An upper bound on the same.
     pub own_bytes_max: u64,
-    /// The undo files.
-    pub undo_bytes: u64,
     /// The retired segments.
     pub retired_bytes: u64,
     /// The length of one segment.
@@ -92,13 +94,9 @@ impl DiskSpace {
         DiskCapacity { size, available: self.available(self.own_bytes_max).min(size) }
     }
 
-    /// How much data fits into the free space, the undo files and `own_bytes` of other files.
+    /// How much data fits into the free space and `own_bytes` of the node's files.
     fn available(&self, own_bytes: u64) -> u64 {
-        self.fitting(self.free_without_undo().saturating_add(own_bytes))
-    }
-
-    fn free_without_undo(&self) -> u64 {
-        self.data.free_bytes.saturating_add(self.undo_bytes)
+        self.fitting(self.data.free_bytes.saturating_add(own_bytes))
     }
 
     /// How much data fits into `bytes` of the disk. With real segments, that is a whole number of
@@ -116,6 +114,10 @@ pub(super) struct Space {
     latest: Option<DiskSpace>,
     /// What the leader is told.
     capacity: Option<DiskCapacity>,
+    /// What the undo history may take by the latest measurement.
+    undo_share: u64,
+    /// Since when undo history has been given up lately, and how many bytes of it.
+    released: (Instant, u64),
 }
 
 impl Space {
@@ -141,12 +143,29 @@ impl Space {
         self.capacity
     }
 
-    /// The most bytes that the undo files may take. They shrink to nothing as the disk fills up.
+    /// Derives the share of the undo history from a measurement, at which it has `undo_bytes`.
+    pub(super) fn set_undo_share(&mut self, now: Instant, space: &DiskSpace, undo_bytes: u64) {
+        let (released_at, released_bytes) = self.released;
+        let deleting_bytes = if now - released_at < DELETION_TIME { released_bytes } else { 0 };
+        let room = space.data.free_bytes.saturating_add(undo_bytes + deleting_bytes);
+        let room = room.saturating_sub(space.segment_bytes);
+        self.undo_share = (space.data.total_bytes / UNDO_DIVISOR).min(room / 2);
+    }
+
+    /// Notes that undo history of `bytes` has been given up. Its files take a while to go. If they
+    /// did not count as free meanwhile, each measurement would halve the history again.
+    pub(super) fn on_released(&mut self, now: Instant, bytes: u64) {
+        let (at, sum) = self.released;
+        self.released = if now - at >= DELETION_TIME {
+            (now, bytes)
+        } else {
+            (if bytes > sum { now } else { at }, sum + bytes)
+        };
+    }
+
+    /// The most bytes that the undo history may take. It shrinks to nothing as the disk fills up.
     pub(super) fn undo_bytes_max(&self, state: &State) -> u64 {
-        self.unless_full(state, |space| {
-            let room = space.free_without_undo().saturating_sub(space.segment_bytes);
-            (space.data.total_bytes / UNDO_DIVISOR).min(room / 2)
-        })
+        self.unless_full(state, |_| self.undo_share)
     }
 
     /// The most bytes that the retired segments may take.
@@ -182,12 +201,6 @@ pub(super) fn log_bytes_max(state: &State) -> u64 {
     state.store.memory_limit().map_or(u64::MAX, share)
 }
 
-/// The most bytes of old values that a checkpoint of `store` may rewrite on a disk with
-/// `free_bytes`.
-pub(super) fn rewritten_bytes_max(store: &Store, free_bytes: u64) -> u64 {
-    free_bytes.saturating_sub(store.footprint().checkpoint_bytes()) / 2
-}
-
 /// After which entry the members and the archiver need the log, and for how many bytes of retired
 /// segments that is worth it.
 pub(super) fn wanted_log(state: &State) -> (Index, u64) {
@@ -220,7 +233,6 @@ mod tests {
             log: volume,
             own_bytes_min: 600 * MIB,
             own_bytes_max: 600 * MIB,
-            undo_bytes: 0,
             retired_bytes: 500 * MIB,
             segment_bytes: SEGMENT_BYTES,
         }
@@ -240,6 +252,19 @@ mod tests {
             |free_mib| space.on_measured(with_free(free_mib)).map(|disk| disk.available / MIB);
         let reports = [7_300, 3_464, 3_500, 7_300, 7_400].map(&mut reported_mib);
         assert_eq!(reports, [None, Some(1_000), None, Some(1_959), Some(1_984)]);
+    }
+
+    #[test]
+    fn undo_history_keeps_half_of_the_space_while_its_oldest_files_are_being_deleted() {
+        let mut space = Space::default();
+        let now = Instant(100_000_000);
+        space.set_undo_share(now, &with_free(116), 700 * MIB);
+        assert_eq!(space.undo_share, 400 * MIB);
+        space.on_released(now, 300 * MIB);
+        space.set_undo_share(now + DELETION_TIME / 2, &with_free(116), 400 * MIB);
+        assert_eq!(space.undo_share, 400 * MIB);
+        space.set_undo_share(now + DELETION_TIME, &with_free(416), 400 * MIB);
+        assert_eq!(space.undo_share, 400 * MIB);
     }
 
     #[test]

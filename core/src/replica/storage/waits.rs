@@ -44,11 +44,12 @@ pub(super) fn stall_of_apply(
     if awaits_checkpoint(state, checkpoints, state.config.limits.values.dirty_bytes_max) {
         return Some(Stall::Checkpoint);
     }
-    // The compacted history exceeds its backlog. It goes to the undo files before it is freed.
+    // The compacted history exceeds its backlog. It goes to the journal before it is freed.
     let oldest = state.store.oldest_affordable(&state.config.limits)?;
     let compacted = state.store.compact_revision();
-    if undo.pinned_revision().is_some_and(|written| written < oldest.min(compacted)) {
-        Some(Stall::Undo)
+    if checkpoints.pinned_revision(state, undo).is_some_and(|pinned| pinned < oldest.min(compacted))
+    {
+        Some(Stall::Checkpoint)
     } else {
         state.store.has_garbage(oldest).then_some(Stall::Garbage)
     }
@@ -111,7 +112,8 @@ impl Stalls {
         let mut stalled_us = self.ended_us;
         let recent = self.last_long.filter(|(_, ended)| state.now - *ended < Waits::RECENT);
         let mut stalled_for = recent.map(|(stall, _)| stall);
-        for (stall, since) in self.apply.into_iter().chain(self.log) {
+        // If both are stalled, the reason of the entry comes last and wins: it is more specific.
+        for (stall, since) in self.log.into_iter().chain(self.apply) {
             stalled_us[stall as usize] += micros(state.now - since);
             if is_long(state, since) {
                 stalled_for = Some(stall);

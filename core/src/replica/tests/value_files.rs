@@ -1,123 +1,25 @@
 //! The store's value files together with the snapshots that list them.
 
+use super::fixture::{Fixture, LIMITS, get, key, value};
 use crate::api::{
-    Command, Compare, Condition, Delete, KeyRange, Op, Put, Range, Read, Relation, SortBy, Target,
-    Txn, Write,
+    Command, Compare, Condition, KeyRange, Op, Put, Range, Read, Relation, SortBy, Target, Txn,
+    Write,
 };
 use crate::blocks::{NoSpace, Sink};
 use crate::bytes::Bytes;
-use crate::config::{Limits, SMALL_BYTES_MAX, ValueLimits};
+use crate::config::{Limits, ValueLimits};
 use crate::error::Error;
-use crate::id::{EntryId, Index, Revision};
-use crate::raft::SnapshotMeta;
-use crate::replica::storage::flush_values;
+use crate::files::{Directory, FileId, FileKind, MemoryDirectory, ScrubPosition, SharedFile};
+use crate::id::Index;
 use crate::request::Reply;
 use crate::store::references::{NamedValue, lost_values};
-use crate::store::{ReadError, Store, WorkBudget};
+use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 use crate::time::ClusterTime;
-use crate::values::{
-    CorruptFile, MemoryValues, ScrubPosition, SharedFile, Value, ValueDirectory, ValueReader,
-};
-use crate::wal::Snapshot;
-use crate::wal::snapshot::{self, Decoder, Encoder};
-
-const LIMITS: ValueLimits = ValueLimits {
-    inline_bytes_max: SMALL_BYTES_MAX,
-    cache_bytes: 0,
-    dirty_bytes_max: 1 << 20,
-    block_bytes: 500,
-    file_bytes: 2_000,
-};
+use crate::values::{CorruptFile, Value, ValueReader};
+use crate::wal::snapshot::{self, Decoder};
 
 /// What the cache counts for one [`value`]: its 200 bytes, and its slot.
 const VALUE_MEMORY_BYTES: u64 = 296;
-
-/// A store with its files. Ten values fill a file, and two a block.
-struct Fixture {
-    store: Store,
-    files: MemoryValues,
-    index: Index,
-}
-
-fn key(number: usize) -> Bytes {
-    format!("{number:03}").into()
-}
-
-fn value(number: usize) -> Bytes {
-    format!("<{number:03}>").repeat(40).into()
-}
-
-impl Fixture {
-    /// Has the keys up to `count`, each with the value of its number, in files only.
-    fn cold(count: usize) -> Self {
-        let mut fixture =
-            Self { store: Store::default(), files: MemoryValues::new(), index: Index(0) };
-        fixture.store.values_mut().set_limits(LIMITS);
-        (0..count).for_each(|number| fixture.set(number, number));
-        fixture.flush();
-        fixture
-    }
-
-    fn write(&mut self, write: Write) {
-        self.index = self.index.next();
-        self.store.apply(self.index, ClusterTime(0), &Command::new(None, write)).1.unwrap();
-    }
-
-    fn set(&mut self, number: usize, of: usize) {
-        self.write(Write::set(key(number), value(of), Condition::Any));
-    }
-
-    fn delete(&mut self, number: usize) {
-        let delete = Delete { keys: KeyRange::Key(key(number)), previous: false };
-        self.write(Write::Txn(Op::Delete(delete).into()));
-    }
-
-    fn compact(&mut self) {
-        self.write(Write::Compact { revision: self.store.revision() });
-        self.collect();
-    }
-
-    fn collect(&mut self) {
-        self.store.collect_garbage(Revision(u64::MAX), usize::MAX);
-    }
-
-    fn flush(&mut self) {
-        flush_values(&mut self.store, &mut self.files, u64::MAX).unwrap();
-        self.store.values_mut().shrink_cache(0, usize::MAX);
-    }
-
-    fn numbers(&self) -> Vec<u64> {
-        self.store.values().files().iter().map(|(number, _)| number).collect()
-    }
-
-    fn meta(&self) -> SnapshotMeta {
-        SnapshotMeta { last: EntryId::new(1, self.index.0), ..SnapshotMeta::default() }
-    }
-
-    fn local_snapshot(&self) -> Vec<u8> {
-        let snapshot = Snapshot { meta: self.meta(), store: self.store.clone() };
-        Encoder::local(snapshot, usize::MAX).chunk(0).unwrap().unwrap().0
-    }
-
-    /// Loads the store from its snapshot and from the files as they are now.
-    fn restart(&mut self) {
-        let mut decoder = Decoder::for_node(LIMITS);
-        decoder.push(&self.local_snapshot()).unwrap();
-        self.store = decoder.finish_in(&self.files).unwrap().store;
-    }
-
-    fn flip(&mut self, file: u64, offset: usize) {
-        let mut bytes = self.files[&file].to_vec();
-        bytes[offset] ^= 1;
-        self.files.insert(file, bytes.into());
-    }
-}
-
-fn get(store: &Store, number: usize) -> Result<Option<Bytes>, Error> {
-    let range = Range::new(KeyRange::Key(key(number)));
-    let mut result = WorkBudget::unlimited(|budget| store.read_range(&range, budget))?;
-    Ok(result.items.pop().and_then(|item| item.value))
-}
 
 #[test]
 fn handle_takes_no_more_memory_than_the_bytes_did() {
@@ -145,7 +47,7 @@ fn length_of_a_whole_snapshot_is_known_without_its_values() {
     fixture.delete(5);
     fixture.flush();
     let whole = snapshot::encode(&fixture.meta(), &fixture.store);
-    fixture.files.clear();
+    fixture.files.0.retain(|number, _| *number > 3);
     fixture.restart();
     assert_eq!(snapshot::length(&fixture.meta(), &fixture.store), whole.len() as u64);
 }
@@ -153,13 +55,8 @@ fn length_of_a_whole_snapshot_is_known_without_its_values() {
 #[test]
 fn only_a_nodes_own_decoder_accepts_a_local_snapshot_or_a_handle() {
     let mut bytes = Fixture::cold(3).local_snapshot();
-    assert_eq!(snapshot::decode(&bytes), Err(snapshot::SnapshotError::Version(7)));
+    assert_eq!(snapshot::decode(&bytes), Err(snapshot::SnapshotError::Version(8)));
     assert!(Decoder::verifying().push(&bytes).is_err());
-    // Without the list of files, it claims to be a whole snapshot.
-    let length_at =
-        |at: usize| 4 + u32::from_le_bytes(*bytes[at..].first_chunk().unwrap()) as usize;
-    let manifest = 8 + length_at(8)..8 + length_at(8) + length_at(8 + length_at(8));
-    bytes.drain(manifest);
     bytes[7] = 6;
     assert_eq!(Decoder::default().push(&bytes), Err(snapshot::SnapshotError::Corrupt));
 }
@@ -202,8 +99,8 @@ fn rewrite_is_bounded_and_gives_way_on_a_short_disk() {
     (0..200).filter(|number| number % 10 > 1).for_each(|number| fixture.delete(number));
     fixture.compact();
     let mut short = fixture.store.clone();
-    let free_bytes = short.footprint().checkpoint_bytes();
-    flush_values(&mut short, &mut fixture.files, free_bytes).unwrap();
+    let free_bytes = short.checkpoint_bytes();
+    short.write_files(&mut fixture.files, free_bytes).unwrap();
     assert_eq!(short.values().files().iter().count(), 20);
     assert!(!short.values().files().needs_flush(), "another flush would have no more room");
     fixture.flush();
@@ -213,15 +110,63 @@ fn rewrite_is_bounded_and_gives_way_on_a_short_disk() {
 }
 
 #[test]
-fn small_files_are_joined() {
+fn small_files_are_merged_and_each_value_is_copied_only_a_few_times() {
     let mut fixture = Fixture::cold(0);
-    for number in 0..100 {
+    fixture.store.values_mut().set_limits(ValueLimits { file_bytes: 1 << 20, ..LIMITS });
+    for number in 0..300 {
         fixture.set(number, number);
         fixture.flush();
     }
-    // Of each ten files, eight are joined.
-    assert_eq!(fixture.numbers().len(), 30, "{:?}", fixture.numbers());
-    assert!((0..100).all(|number| get(&fixture.store, number) == Ok(Some(value(number)))));
+    assert!(fixture.numbers().len() <= 30, "{:?}", fixture.numbers());
+    let once_bytes = Fixture::cold(300).written_bytes(FileKind::Values);
+    assert!(fixture.written_bytes(FileKind::Values) < 7 * once_bytes);
+    assert!((0..300).all(|number| get(&fixture.store, number) == Ok(Some(value(number)))));
+}
+
+#[test]
+fn files_are_rewritten_at_a_quarter_unless_most_of_all_files_is_dead() {
+    let numbers_after_deleting = |count_of: fn(usize) -> usize| {
+        let mut fixture = Fixture::cold(30);
+        let is_deleted = |number: &usize| number % 10 < count_of(number / 10);
+        (0..30).filter(is_deleted).for_each(|number| fixture.delete(number));
+        fixture.compact();
+        fixture.flush();
+        fixture.numbers()
+    };
+    assert_eq!(numbers_after_deleting(|file| [7, 0, 0][file]), [1, 2, 3]);
+    assert_eq!(numbers_after_deleting(|file| [8, 0, 0][file]), [4, 2, 3]);
+    assert_eq!(numbers_after_deleting(|file| [7, 7, 2][file]), [4, 3]);
+}
+
+#[test]
+fn rewrites_wait_until_they_gain_enough_to_pay_for_a_walk_over_the_keys() {
+    let mut fixture = Fixture::cold(100);
+    fixture.store.values_mut().set_limits(ValueLimits { collected_bytes_per_key: 25, ..LIMITS });
+    for (first, has_file_1) in [(0, true), (50, false)] {
+        (first..first + 8).for_each(|number| fixture.delete(number));
+        fixture.compact();
+        fixture.flush();
+        assert_eq!(fixture.numbers().contains(&1), has_file_1);
+    }
+}
+
+#[test]
+fn value_that_does_not_compress_is_read_without_its_neighbours() {
+    let mut fixture = Fixture::cold(0);
+    fixture.store.values_mut().set_limits(ValueLimits::default());
+    let noise = |number: usize| {
+        let bytes = (0..4_096).map(|index| crate::checksum::crc32(index, &key(number).repeat(9)));
+        Bytes::from(Vec::from_iter(bytes.map(|word| (word.wrapping_mul(word) >> 16) as u8)))
+    };
+    (0..100)
+        .for_each(|number| fixture.write(Write::set(key(number), noise(number), Condition::Any)));
+    fixture.flush();
+    for number in [0, 31, 32, 99] {
+        let mut budget = WorkBudget::new(usize::MAX);
+        let found = fixture.store.read_range(&Range::new(KeyRange::Key(key(number))), &mut budget);
+        assert_eq!(found.unwrap().items[0].value, Some(noise(number)));
+        assert_eq!(budget.cold_reads(), (1, 4_096 / BYTES_PER_UNIT));
+    }
 }
 
 /// Titan #212: a reader lost its file to the collector.
@@ -232,7 +177,7 @@ fn clone_reads_a_file_that_a_later_flush_has_dropped() {
     (0..5).for_each(|number| fixture.delete(number));
     fixture.compact();
     fixture.flush();
-    fixture.files.clear();
+    fixture.files.0.clear();
     assert_eq!((fixture.numbers(), get(&clone, 3)), (Vec::new(), Ok(Some(value(3)))));
 }
 
@@ -247,8 +192,8 @@ fn late_flush_and_late_read_revive_no_deleted_key() {
     clone.read_range(&Range::new(KeyRange::Key(key(0))), &mut budget).unwrap();
     fixture.delete(0);
     fixture.compact();
-    flush_values(&mut clone, &mut fixture.files, u64::MAX).unwrap();
-    fixture.store.values_mut().adopt_files(clone.values().files().clone());
+    clone.write_files(&mut fixture.files, u64::MAX).unwrap();
+    fixture.store.adopt_files(clone.files());
     fixture.store.values_mut().insert_cached(Index(0), budget.take_loaded());
     assert_eq!((fixture.numbers(), get(&fixture.store, 0)), (vec![2], Ok(None)));
 }
@@ -260,7 +205,7 @@ fn files_and_values_from_before_a_load_are_ignored() {
     (0..5).for_each(|number| fixture.set(number, 100 + number));
     fixture.store =
         snapshot::decode(&snapshot::encode(&fixture.meta(), &fixture.store)).unwrap().store;
-    fixture.store.values_mut().adopt_files(old.store.values().files().clone());
+    fixture.store.adopt_files(old.store.files());
     assert_eq!(fixture.numbers(), [0; 0]);
     fixture.flush();
     fixture.store.values_mut().insert_cached(Index(0), vec![(0, value(0))]);
@@ -283,12 +228,13 @@ fn value_that_a_put_has_kept_outlives_its_first_version() {
 #[test]
 fn failed_flush_leaves_the_values_in_memory() {
     struct Full;
-    impl ValueDirectory for Full {
-        fn open(&self, _: u64) -> SharedFile {
+    impl Directory for Full {
+        fn open(&self, _: FileId) -> SharedFile {
             unreachable!("a flush opens no file")
         }
         fn create(
             &mut self,
+            _: FileKind,
             _: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
         ) -> Result<(u64, SharedFile), NoSpace> {
             Err(NoSpace)
@@ -296,7 +242,7 @@ fn failed_flush_leaves_the_values_in_memory() {
     }
     let mut fixture = Fixture::cold(2);
     fixture.set(2, 2);
-    assert_eq!(flush_values(&mut fixture.store, &mut Full, 0), Err(NoSpace));
+    assert_eq!(fixture.store.write_files(&mut Full, 0), Err(NoSpace));
     fixture.store.values_mut().shrink_cache(0, usize::MAX);
     assert_eq!(fixture.store.values().cached_bytes(), VALUE_MEMORY_BYTES);
     assert!((0..3).all(|number| get(&fixture.store, number) == Ok(Some(value(number)))));
@@ -305,7 +251,7 @@ fn failed_flush_leaves_the_values_in_memory() {
 /// redb #1334: corruption led to a panic instead of an error.
 #[test]
 fn any_flipped_bit_gives_the_right_value_or_an_error_and_a_scrub_finds_it() {
-    for offset in 0..Fixture::cold(6).files[&1].len() {
+    for offset in 0..Fixture::cold(6).files.0[&1].len() {
         let mut fixture = Fixture::cold(6);
         fixture.flip(1, offset);
         fixture.restart();
@@ -317,19 +263,11 @@ fn any_flipped_bit_gives_the_right_value_or_an_error_and_a_scrub_finds_it() {
         let lost = results.iter().filter(|result| !is_right(result)).count();
         assert_eq!(lost_values(&fixture.store, 1).len(), lost);
         assert!(
-            lost == 2 || fixture.store.values().files().unreadable().count() == 1,
+            [2, 6].contains(&lost) || fixture.store.values().files().unreadable().count() == 1,
             "byte {offset}"
         );
-        assert_eq!(
-            fixture
-                .store
-                .values()
-                .files()
-                .scrub_from(ScrubPosition::default(), 1 << 20)
-                .unwrap()
-                .run(),
-            Err(CorruptFile { file: 1 })
-        );
+        let scrub = fixture.store.scrub_from(ScrubPosition::default(), 1 << 20).unwrap();
+        assert_eq!(scrub.run().1, Some(FileId { number: 1, kind: FileKind::Values }));
     }
 }
 
@@ -339,7 +277,7 @@ fn file_of_another_node_is_corruption() {
     let mut other = Fixture::cold(0);
     (0..4).for_each(|number| other.set(number, 4 + number));
     other.flush();
-    fixture.files = other.files;
+    fixture.files.0.insert(1, other.files.0[&1].clone());
     fixture.restart();
     assert!((0..4).all(|number| get(&fixture.store, number) == Err(Error::CorruptValue)));
 }
@@ -348,10 +286,10 @@ fn file_of_another_node_is_corruption() {
 fn flush_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
     let mut fixture = Fixture::cold(10);
     let intact = Fixture::cold(10);
-    (2..10).for_each(|number| fixture.delete(number));
-    fixture.compact();
     fixture.flip(1, 0);
     fixture.restart();
+    (2..10).for_each(|number| fixture.delete(number));
+    fixture.compact();
     fixture.flush();
     assert_eq!(
         (fixture.numbers(), fixture.store.values().files().corruption()),
@@ -393,17 +331,11 @@ fn purge_rewrites_every_file_with_a_dead_value_once_the_history_is_collected() {
     fixture.delete(15);
     fixture.write(Write::Purge);
     fixture.flush();
-    assert_eq!(
-        (fixture.numbers(), fixture.store.values().files().purged()),
-        (vec![1, 2, 3], Index(0))
-    );
+    assert_eq!((fixture.numbers(), fixture.store.files().purged()), (vec![1, 2, 3], Index(0)));
     fixture.collect();
     fixture.flush();
-    assert_eq!(
-        (fixture.numbers(), fixture.store.values().files().purged()),
-        (vec![1, 4, 3], fixture.index)
-    );
-    let holds = |number: &u64| fixture.files[number].windows(5).any(|bytes| bytes == b"<015>");
+    assert_eq!((fixture.numbers(), fixture.store.files().purged()), (vec![1, 4, 3], fixture.index));
+    let holds = |number: &u64| fixture.files.0[number].windows(5).any(|bytes| bytes == b"<015>");
     assert!(holds(&2) && !fixture.numbers().iter().any(holds));
 }
 
@@ -459,7 +391,7 @@ fn sort_by_cold_values_keeps_only_the_result_in_memory() {
 #[test]
 fn load_spills_its_values_and_asks_for_a_flush() {
     let source = Fixture::cold(100);
-    let mut files = MemoryValues::new();
+    let mut files = MemoryDirectory::new();
     let mut decoder = Decoder::for_node(LIMITS);
     for chunk in snapshot::encode(&source.meta(), &source.store).chunks(1_000) {
         decoder.push(chunk).unwrap();

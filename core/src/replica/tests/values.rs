@@ -7,10 +7,9 @@ use crate::api::{Compare, KeyRange, Op, Put, Relation, Target, Txn, Watch, Watch
 use crate::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use crate::bytes::Bytes;
 use crate::config::ValueLimits;
-use crate::replica::storage::{Shortage, flush_values};
+use crate::files::{Directory, FileId, FileKind, MemoryDirectory, SharedFile};
+use crate::replica::storage::Shortage;
 use crate::request::{Consistency, Wait};
-use crate::store::undo::MemoryDirectory;
-use crate::values::{MemoryValues, SharedFile, ValueDirectory};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -19,8 +18,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Value files, of which those in `corrupted` are unreadable.
 #[derive(Default)]
-struct Disk {
-    files: MemoryValues,
+pub(super) struct Disk {
+    files: MemoryDirectory,
     corrupted: Arc<Mutex<BTreeSet<u64>>>,
 }
 
@@ -31,32 +30,35 @@ impl ReadAt for File {
         self.1.length()
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
         if self.2.lock().unwrap().contains(&self.0) {
             Err(Corrupt)
         } else {
-            self.1.read(offset, bytes)
+            self.1.read(offset, buffer)
         }
     }
 }
 
-impl ValueDirectory for Disk {
-    fn open(&self, number: u64) -> SharedFile {
-        Arc::new(File(number, self.files.open(number), self.corrupted.clone()))
+impl Directory for Disk {
+    fn open(&self, id: FileId) -> SharedFile {
+        Arc::new(File(id.number, self.files.open(id), self.corrupted.clone()))
     }
 
     fn create(
         &mut self,
+        kind: FileKind,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> Result<(u64, SharedFile), NoSpace> {
-        self.files.create(write).map(|(number, _)| (number, self.open(number)))
+        self.files
+            .create(kind, write)
+            .map(|(number, _)| (number, self.open(FileId { number, kind })))
     }
 }
 
 /// Nodes without a cache. Each value has a file of its own. Node 0 leads.
 #[derive(Default)]
-struct Cluster {
-    nodes: Vec<(Replica, Disk)>,
+pub(super) struct Cluster {
+    pub(super) nodes: Vec<(Replica, Disk)>,
     inputs: Vec<(usize, Input)>,
     now: Instant,
     /// The kind of job that does not run, and those jobs.
@@ -64,7 +66,7 @@ struct Cluster {
     held_jobs: Vec<(usize, Job)>,
     holds_checkpoints: bool,
     held_checkpoints: Vec<(usize, Box<Snapshot>)>,
-    down: Option<usize>,
+    pub(super) down: Option<usize>,
     replies: Vec<(Ticket, Response)>,
     events: Vec<WatchEvent>,
     last_ticket: Ticket,
@@ -89,7 +91,7 @@ fn compare(key: &str, text: &str) -> Write {
 
 impl Cluster {
     /// Returns a cluster in which the keys `a` and `b` are cold, in the files 1 and 2.
-    fn new(size: u64) -> Self {
+    pub(super) fn new(size: u64) -> Self {
         let member = |id| Member {
             id: NodeId(id),
             address: format!("a:{id}"),
@@ -122,7 +124,7 @@ impl Cluster {
         cluster
     }
 
-    fn run(&mut self, duration: Duration) {
+    pub(super) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         while self.now < end {
             self.now = self.now + STEP;
@@ -138,13 +140,13 @@ impl Cluster {
             for (node, job) in
                 self.held_jobs.extract_if(.., |(_, job)| Some(job.kind()) != self.held_kind)
             {
-                self.inputs.push((node, Input::JobDone(job.run(&MemoryDirectory::new()))));
+                self.inputs.push((node, Input::JobDone(job.run())));
             }
             for (node, mut snapshot) in
                 self.held_checkpoints.extract_if(.., |_| !self.holds_checkpoints)
             {
-                flush_values(&mut snapshot.store, &mut self.nodes[node].1, u64::MAX).unwrap();
-                let files = snapshot.store.values().files().clone();
+                snapshot.store.write_files(&mut self.nodes[node].1, u64::MAX).unwrap();
+                let files = snapshot.store.files();
                 let committed = StorageInput::CheckpointCommitted { files, first_segment: 1 };
                 self.inputs.push((node, committed.into()));
             }
@@ -181,7 +183,7 @@ impl Cluster {
     }
 
     /// Returns the response, which must take at most a few steps.
-    fn call(&mut self, node: usize, request: impl Into<Request>) -> Response {
+    pub(super) fn call(&mut self, node: usize, request: impl Into<Request>) -> Response {
         let ticket = self.submit(node, request);
         self.run(STEP * 8);
         self.reply(ticket).expect("the node responds")
@@ -405,7 +407,8 @@ fn node_that_no_copy_can_help_resyncs_only_once_a_quorum_does_not_need_it() {
     cluster.call(0, compare("a", "a")).unwrap();
     cluster.call(0, put("a", "new")).unwrap();
     cluster.call(0, Write::Compact { revision: cluster.nodes[0].0.store().revision() }).unwrap();
-    cluster.run(SECOND);
+    // The others free the old value once a checkpoint has its change.
+    cluster.run(SECOND * 70);
     cluster.down = Some(2);
     cluster.run(SECOND);
     cluster.held_kind = None;

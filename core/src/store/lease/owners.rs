@@ -12,6 +12,7 @@ use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::footprint::{ITEM_BYTES, LEASE_BYTES};
 use crate::store::lease::{Lease, Leases, owner_bytes};
 use std::cmp::Reverse;
+use std::time::Duration;
 
 impl Lease {
     fn belongs_to(&self, owner: Option<&Name>) -> bool {
@@ -33,6 +34,7 @@ impl Store {
         &self,
         filter: &OwnerFilter,
         after: Option<LeaseId>,
+        idle: Duration,
         limits: &Limits,
         budget: &mut WorkBudget,
     ) -> Result<LeasePage, ReadError> {
@@ -53,7 +55,7 @@ impl Store {
                 next = leases.last().map(|last| last.id);
                 break;
             }
-            let remaining = self.leases.remaining(lease);
+            let remaining = self.leases.remaining(lease, idle);
             let owner = lease.owner.as_deref().cloned();
             leases.push(ListedLease { id: *id, ttl: lease.ttl, remaining, owner });
         }

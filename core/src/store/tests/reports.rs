@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::api::{ChangeQuery, Command, Write};
-use crate::store::undo::UndoSource;
 
 /// Puts these keys, one per revision, at a time after 0.
 fn with_puts(keys: &[&str]) -> Fixture {
@@ -21,7 +20,7 @@ fn history_has_every_version_and_a_delete_has_no_number() {
     let mut fixture = with_puts(&["a", "a"]);
     fixture.txn(delete(key("a"))).unwrap();
     let history = WorkBudget::unlimited(|budget| {
-        fixture.store.history(UndoSource::default(), b"a", None, &Limits::default(), budget)
+        fixture.store.history(b"a", None, &Limits::default(), budget)
     });
     let items = history.unwrap().items.into_iter();
     assert!(items.map(|item| (item.create_revision.0, item.version)).eq([(0, 0), (2, 2), (2, 1)]));
@@ -38,10 +37,9 @@ fn pages_of_changes_are_bounded_never_empty_and_end_where_the_first_did() {
         let mut next = Some(ChangeQuery::new(all(), None));
         let mut lengths = Vec::new();
         while let Some(query) = next.filter(|_| lengths.len() < 9) {
-            let page = WorkBudget::unlimited(|budget| {
-                fixture.store.changes(UndoSource::default(), &query, &limits, budget)
-            })
-            .unwrap();
+            let page =
+                WorkBudget::unlimited(|budget| fixture.store.changes(&query, &limits, budget))
+                    .unwrap();
             lengths.push(page.changes.len());
             next = query.after(&page);
             fixture.txn(put("later", "1")).unwrap();

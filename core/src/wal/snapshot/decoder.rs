@@ -2,10 +2,12 @@
 
 use crate::checksum::crc32;
 use crate::config::{REQUEST_BYTES_CEILING, ValueLimits};
+use crate::files::{Directory, MemoryDirectory};
 use crate::raft::SnapshotMeta;
 use crate::store::Store;
+use crate::store::journal::{LoadError, Manifest};
 use crate::store::state::Builder;
-use crate::values::{Manifest, MemoryValues, ValueDirectory, Values};
+use crate::values::Values;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{
     FirstPart, HEADER_BYTES, LENGTH_BYTES, LOCAL_VERSION, MAGIC, SnapshotError, VERSION,
@@ -127,26 +129,35 @@ impl Decoder {
     ///
     /// If the input is incomplete, has trailing bytes, or fails the checksum.
     pub fn finish(self) -> Result<Snapshot, SnapshotError> {
-        self.finish_in(&MemoryValues::new())
+        self.finish_in(&MemoryDirectory::new(), &|| true)
     }
 
-    /// Like [`Decoder::finish`], and opens the files of a local snapshot in `directory`. Reads no
-    /// value. The result [names](crate::values::FileSet::unreadable) the files that are
-    /// missing or whose end is corrupt.
+    /// Like [`Decoder::finish`], and loads a local snapshot's journal from `directory`. Blocks, but
+    /// reads no value. The result [names](crate::values::FileSet::unreadable) the value files that
+    /// are missing or whose end is corrupt.
     ///
     /// # Errors
     ///
-    /// Those of [`Decoder::finish`].
-    pub fn finish_in(self, directory: &dyn ValueDirectory) -> Result<Snapshot, SnapshotError> {
+    /// Those of [`Decoder::finish`], a journal file cannot be read, or `proceed` has returned
+    /// `false`. That is called after every few kilobytes.
+    pub fn finish_in(
+        self,
+        directory: &dyn Directory,
+        proceed: &dyn Fn() -> bool,
+    ) -> Result<Snapshot, SnapshotError> {
         match (self.next, self.decoded) {
             (Next::Header, _) => Err(SnapshotError::NotASnapshot),
-            (Next::Checksum, Some(Decoded { meta, mut store, manifest }))
+            (Next::Checksum, Some(Decoded { meta, store, manifest }))
                 if self.rest == self.crc.to_le_bytes() && manifest.is_some() == self.is_local =>
             {
-                if let Some(manifest) = manifest {
-                    store.store_mut().values_mut().open_files(&manifest, directory);
+                let mut store = store.finish();
+                let loaded = manifest.map(|files| store.load_files(&files, directory, proceed));
+                match loaded.unwrap_or(Ok(())) {
+                    Ok(()) => Ok(Snapshot { meta, store }),
+                    Err(LoadError::Invalid) => Err(SnapshotError::Corrupt),
+                    Err(LoadError::File(id)) => Err(SnapshotError::File(id)),
+                    Err(LoadError::Interrupted) => Err(SnapshotError::Interrupted),
                 }
-                Ok(Snapshot { meta, store: store.finish() })
             }
             (Next::Part | Next::Checksum, _) => Err(SnapshotError::Corrupt),
         }
@@ -175,9 +186,10 @@ impl Decoded {
     fn push(&mut self, part: &[u8], is_local: bool) -> bool {
         if is_local && self.manifest.is_none() {
             let Ok((manifest, [])) = postcard::take_from_bytes(part) else { return false };
-            self.store.store_mut().values_mut().expect_files(self.manifest.insert(manifest))
+            self.manifest = Some(manifest);
+            true
         } else {
-            self.store.push_encoded(part)
+            self.store.push_encoded(part) && (!is_local || self.store.precedes_keys())
         }
     }
 }

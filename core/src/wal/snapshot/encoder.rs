@@ -47,8 +47,8 @@ impl Encoder {
         Self { snapshot, limit: limit.max(1), checkpoints, is_local: false }
     }
 
-    /// Like [`Encoder::new`], for a local snapshot. It reads no value file. The store must have
-    /// [flushed its values](crate::replica::storage::flush_values), or encoding panics.
+    /// Like [`Encoder::new`], for a local snapshot. It reads no file. The store must have
+    /// [written its files](crate::store::Store::write_files), or encoding panics.
     pub fn local(snapshot: Snapshot, limit: usize) -> Self {
         Self { is_local: true, ..Self::new(snapshot, limit) }
     }
@@ -115,15 +115,17 @@ impl Encoder {
             buffer.push(if self.is_local { LOCAL_VERSION } else { VERSION });
             append_part(&FirstPart { meta: meta.clone(), header: store.header() }, buffer);
             if self.is_local {
-                append_part(&store.values().manifest(), buffer);
+                append_part(&store.manifest(), buffer);
             }
         }
-        for (count, (cursor, mut part)) in (1..).zip(store.parts_after(&checkpoint.cursor)) {
-            if let Some(part) = part.as_mut().filter(|_| !self.is_local) {
+        let parts = store.parts_after(&checkpoint.cursor);
+        let parts = parts.take_while(|(cursor, _)| !self.is_local || cursor.precedes_keys());
+        for (count, (cursor, mut part)) in (1..).zip(parts) {
+            if let Some(part) = &mut part {
                 part.inline_values(store.values(), reader)?;
             }
             match part.map(Stored) {
-                Some(part) if !self.is_local && part.0.data_bytes() >= self.block_bytes() => {
+                Some(part) if part.0.data_bytes() >= self.block_bytes() => {
                     buffer.extend((binary::length(&part) as u32).to_le_bytes());
                     window.write(buffer);
                     postcard::serialize_with_flavor(&part, window).expect("encoding is infallible");

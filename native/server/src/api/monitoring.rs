@@ -250,7 +250,7 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
         ("raft_kv_revision", "The current revision.", store.revision.0),
         ("raft_kv_compact_revision", "The oldest readable revision.", store.compact_revision.0),
         ("raft_kv_undo_oldest_revision", "How far back undo reaches.", store.oldest_revision.0),
-        ("raft_kv_undo_bytes", "The size of the undo files.", store.undo_bytes),
+        ("raft_kv_undo_bytes", "The approximate disk space of the undo history.", store.undo_bytes),
         (
             "raft_kv_store_memory_used_bytes",
             "What its keys take of memory.",

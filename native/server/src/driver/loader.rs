@@ -61,7 +61,6 @@ impl Loader {
                 info!("snapshot loaded");
             }
             if wanted.strong_count() > 0 {
-                // The replica must know the undo files that the load has written.
                 inbox.send_from_storage(Inbound::SnapshotLoaded(last, result.map(Box::new)));
             }
         };

@@ -58,7 +58,12 @@ impl Outcome {
     pub(crate) fn of<T>(result: &Result<T, Error>) -> Self {
         match result {
             Ok(_) => Self::Ok,
-            Err(Error::OutcomeUnknown | Error::Diverged | Error::CorruptValue) => Self::Failed,
+            Err(
+                Error::OutcomeUnknown
+                | Error::Diverged
+                | Error::CorruptValue
+                | Error::LostChange { .. },
+            ) => Self::Failed,
             Err(Error::DiskFull | Error::QuotaExceeded { .. } | Error::Alarm { .. }) => {
                 Self::Failed
             }

@@ -4,20 +4,22 @@ use crate::metrics::Metrics;
 use crate::node::resources::MemoryPlan;
 use crate::options::NodeOptions;
 use crate::storage::files::layout;
-use crate::storage::files::undo::{self, UndoFiles};
 use crate::storage::log::old_entries::OldEntries;
 use crate::storage::reports::Reports;
 use crate::storage::system::limits::measure_disks;
 use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::warn;
 
-/// The time between two measurements of the disk space.
-const DISK_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two measurements of the disk space. The undo history can have thousands of
+/// files, so it grows to a multiple of the time that one takes.
+const DISK_INTERVAL_MIN: Duration = Duration::from_millis(250);
+const DISK_INTERVAL_MAX: Duration = Duration::from_secs(3);
+const PAUSE_FACTOR: u32 = 50;
 
 /// What is assumed where a file system reports no size: etcd's suggested maximum.
 const UNKNOWN_DISK: DiskCapacity = DiskCapacity { size: 8 << 30, available: 8 << 30 };
@@ -41,8 +43,7 @@ impl Own {
             };
         }
         let path = layout::member(&options.data_dir);
-        let undo_bytes = undo::bytes_in(&path);
-        let space = measure_disks(&path, || undo_bytes, 0);
+        let space = measure_disks(&path, 0);
         let disk = space.map_or(UNKNOWN_DISK, |space| space.capacity());
         Self { memory_bytes: plan.capacity_bytes().min(disk.size), disk }
     }
@@ -52,7 +53,6 @@ impl Own {
 pub(super) struct DiskMeter {
     /// The directory with the node's files.
     pub(super) path: PathBuf,
-    pub(super) undo: Arc<UndoFiles>,
     pub(super) old_entries: Arc<OldEntries>,
 }
 
@@ -65,9 +65,8 @@ impl DiskMeter {
         let mut was_short = false;
         loop {
             let meter = meter.clone();
-            let measure = move || {
-                measure_disks(&meter.path, || meter.undo.bytes(), meter.old_entries.retired_bytes())
-            };
+            let measure = move || measure_disks(&meter.path, meter.old_entries.retired_bytes());
+            let started_at = Instant::now();
             let space = spawn_blocking(measure).await.ok().flatten();
             let free_bytes = space.map(|space| space.data.free_bytes.min(space.log.free_bytes));
             metrics.disk_free_bytes.send_replace(free_bytes);
@@ -85,7 +84,8 @@ impl DiskMeter {
                 }
                 was_short = is_short;
             }
-            sleep(DISK_INTERVAL).await;
+            let pause = started_at.elapsed() * PAUSE_FACTOR;
+            sleep(pause.clamp(DISK_INTERVAL_MIN, DISK_INTERVAL_MAX)).await;
         }
     }
 }

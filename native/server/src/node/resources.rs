@@ -108,7 +108,7 @@ impl MemoryPlan {
             log_bytes_max,
             // The dirty values share their memory with the log, as long as that has them.
             values: ValueLimits {
-                cache_bytes: default.values.cache_bytes.min(self.capacity_bytes as u64 / 4),
+                cache_bytes: self.capacity_bytes as u64 / 4,
                 dirty_bytes_max: log_bytes_max as u64,
                 ..default.values
             },

@@ -10,7 +10,7 @@ use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::WriteSeq;
 use raft_kv_core::raft::SnapshotMeta;
 use raft_kv_core::replica::storage::{StorageInput, StorageTask};
-use raft_kv_core::values::FileSet;
+use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::wal::{DiskWrite, SEGMENT_BYTES, Snapshot, Wal};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
@@ -81,12 +81,12 @@ impl StandaloneStorage {
         Ok(())
     }
 
-    /// Writes a checkpoint of `snapshot`, and returns its value files once it is committed. On a
+    /// Writes a checkpoint of `snapshot`, and returns its files once it is committed. On a
     /// full disk, it tries again and again.
     ///
     /// # Errors
     /// The writer has stopped after a failure.
-    pub fn checkpoint(&mut self, snapshot: Snapshot) -> Result<FileSet, NodeError> {
+    pub fn checkpoint(&mut self, snapshot: Snapshot) -> Result<StoreFiles, NodeError> {
         let write = DiskWrite { snapshot: Some(Box::new(snapshot)), ..DiskWrite::default() };
         self.write(write.clone())?;
         loop {

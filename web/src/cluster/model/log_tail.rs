@@ -1,6 +1,6 @@
 //! Remembers the end of the cluster's log, with the upkeep of leases folded.
 //!
-//! While a lease exists, the leader appends a tick twice a second, and its holder renews it.
+//! While a lease exists, the leader appends a tick up to twice a second, and its holder renews it.
 //! An excerpt then covers only a few seconds, and would soon show nothing else.
 
 use raft_kv_core::id::{Index, Term};

@@ -27,6 +27,7 @@ pub(super) fn name(packet: &Packet) -> &'static str {
         PeerBody::Inquire { .. } => "Inquiry",
         PeerBody::Withdraw { .. } => "Withdrawal",
         PeerBody::Subscribe => "Subscription",
+        PeerBody::RequestTick => "Request for a tick",
         PeerBody::Quota(_) => "Quota",
         PeerBody::Repair(_) => "Repair",
         PeerBody::Profile(_) => "Profile",
@@ -68,6 +69,7 @@ pub(super) fn content(packet: &Packet) -> String {
             PeerBody::Inquire { .. } => "Do you have the writes that I forwarded?".to_owned(),
             PeerBody::Withdraw { .. } => "Drop the write that I forwarded.".to_owned(),
             PeerBody::Subscribe => "Notify me of each commit immediately.".to_owned(),
+            PeerBody::RequestTick => "Show me that the lease clock runs.".to_owned(),
             PeerBody::Profile(_) => "This is my name.".to_owned(),
             PeerBody::Repair(_) => "A value is corrupt.".to_owned(),
             PeerBody::Quota(_) => "Space is short.".to_owned(),
@@ -203,6 +205,9 @@ pub(super) fn rule(packet: &Packet) -> &'static str {
             PeerBody::Inquire { .. } => "A lost write is sent again, and takes effect once.",
             PeerBody::Withdraw { .. } => "A write that was given up must not overtake a later one.",
             PeerBody::Subscribe => "A follower with watchers does not wait for the next heartbeat.",
+            PeerBody::RequestTick => {
+                "A node that has just started cannot tell if there was an outage."
+            }
             PeerBody::Profile(_) => "The configuration tells clients where each member is.",
             PeerBody::Repair(_) => "A node gets the values that its disk has lost from the others.",
             PeerBody::Quota(_) => "Every member must have room for the whole store.",

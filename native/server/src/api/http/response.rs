@@ -59,6 +59,7 @@ pub(crate) fn rejection(error: &Error) -> HttpResponse {
         | Error::Incomplete
         | Error::Diverged
         | Error::CorruptValue
+        | Error::LostChange { .. }
         | Error::Unavailable
         | Error::NotLeader { .. }
         | Error::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,

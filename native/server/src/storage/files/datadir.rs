@@ -9,12 +9,13 @@
 //! | `retired-<number>.wal` | a segment that is kept only for followers and archivers that lag |
 //! | `snapshot-<term>-<index>.snap` | a snapshot |
 //! | `values-<number>.val` | large values, see [`values`](super::values) |
+//! | `journal-<number>.jnl` | keys, their history and leases, see there too |
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `corrupt-<name>` | a file of an earlier incarnation, kept until this one is a voter |
 //! | `raft-kv.history` | events and samples, see [`node_history`](super::node_history) |
 //! | `wal-dir` | a link to the segments on another disk, see `startup::wal_dir` |
 //! | `purged` | which purge is complete |
-//! | `undo/` | compacted changes, see [`undo`](super::undo) |
+//! | `undo-since` | when the undo history was turned off or on, see [`undo`](super::undo) |
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
 //!
 //! The locks are on the directories themselves, so that a rejected start leaves no lock file.
@@ -281,11 +282,6 @@ pub(in crate::storage) fn is_present(path: &Path) -> io::Result<bool> {
             _ => Err(error),
         },
     }
-}
-
-/// The path of a value file among the node's files in `dir`.
-pub(in crate::storage) fn value_file(dir: &Path, number: u64) -> PathBuf {
-    dir.join(format!("values-{number:016x}.val"))
 }
 
 /// Makes earlier creations, renames and deletions in the directory `path` durable.

@@ -1,6 +1,7 @@
 //! The exact names of the files that a node creates. It never touches a file with another name.
 
 use crate::descriptors;
+use raft_kv_core::files::{FileId, FileKind};
 use raft_kv_core::id::EntryId;
 use std::fs::{self, FileType};
 use std::io;
@@ -23,7 +24,8 @@ pub(in crate::storage) enum Name {
     Segment(u64),
     Retired(u64),
     Snapshot(EntryId),
-    Values(u64),
+    /// A value file or a journal file.
+    File(FileId),
     Spare,
     Temporary,
     Quarantined,
@@ -34,10 +36,8 @@ impl Name {
     pub(in crate::storage) fn of(path: &Path) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         if let Some(name) = name.strip_suffix(".tmp") {
-            let is_own = !matches!(
-                Self::plain(name)?,
-                Self::Segment(_) | Self::Retired(_) | Self::Values(_)
-            );
+            let is_own =
+                !matches!(Self::plain(name)?, Self::Segment(_) | Self::Retired(_) | Self::File(_));
             is_own.then_some(Self::Temporary)
         } else if let Some(name) = name.strip_prefix(QUARANTINE_PREFIX) {
             let name = name.strip_prefix(QUARANTINE_PREFIX).unwrap_or(name);
@@ -57,13 +57,23 @@ impl Name {
         } else if let Some(number) = between("spare-", ".wal") {
             hex(number).map(|_| Self::Spare)
         } else if let Some(number) = between("values-", ".val") {
-            hex(number).map(Self::Values)
+            Some(Self::File(FileId { number: hex(number)?, kind: FileKind::Values }))
+        } else if let Some(number) = between("journal-", ".jnl") {
+            Some(Self::File(FileId { number: hex(number)?, kind: FileKind::Journal }))
         } else if let Some(id) = between("snapshot-", ".snap") {
             let (term, index) = id.split_once('-')?;
             Some(Self::Snapshot(EntryId::new(hex(term)?, hex(index)?)))
         } else {
             (name == IDENTITY).then_some(Self::Identity)
         }
+    }
+}
+
+/// The name of a value file or a journal file.
+pub(in crate::storage) fn file_name(FileId { number, kind }: FileId) -> String {
+    match kind {
+        FileKind::Values => format!("values-{number:016x}.val"),
+        FileKind::Journal => format!("journal-{number:016x}.jnl"),
     }
 }
 

@@ -1,142 +1,239 @@
-//! A node's [value files](raft_kv_core::values), which are named `values-<number>.val`.
+//! A node's [value files](raft_kv_core::values) and [journal files](raft_kv_core::store::journal),
+//! which are named `values-<number>.val` and `journal-<number>.jnl`.
 //!
 //! A file is deleted once nothing holds it. Every clone of the store holds its own files, and this
-//! module holds those that the committed snapshot lists. A backup can therefore read a file that a
-//! later checkpoint has replaced, and a file that a crash has left behind goes after the next
-//! start. Only the writer thread deletes them. It also commits checkpoints, and stops if a commit
-//! fails.
+//! module holds those that the committed snapshot lists. A backup can therefore read
+//! a file that a later checkpoint has replaced, and a file that a crash has left behind goes after
+//! the next start. Only the writer thread deletes them. It also commits checkpoints, and stops if a
+//! commit fails.
 //!
-//! A file is opened for each read, so any number of them takes no descriptors.
+//! A bounded number of files stay open between reads. They are closed after a second, so that a
+//! node soon notices a file that someone has removed or replaced.
 
 use crate::descriptors;
 use crate::storage::files::SYNC_BYTES;
-use crate::storage::files::datadir::{
-    DataDir, create_private, is_full, sync_directory, value_file,
-};
-use crate::storage::files::name::{Name, own_files};
+use crate::storage::files::datadir::{DataDir, create_private, is_full, sync_directory};
+use crate::storage::files::name::{Name, file_name, own_files};
+use raft_kv_backup::Scratch;
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
-use raft_kv_core::values::{CorruptFile, FileSet, SharedFile, ValueDirectory};
-use std::collections::BTreeMap;
+use raft_kv_core::files::{Directory, FileId, FileKind, SharedFile};
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::journal::StoreFiles;
+use raft_kv_core::values::CorruptFile;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, BufWriter, ErrorKind, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
-/// The value files of a running node.
+/// The most files that stay open. The limit on connections leaves twice as many descriptors.
+const OPEN_FILES_MAX: usize = 64;
+
+/// How often all files are closed.
+const CLOSE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Blocks are collected into writes of this many bytes.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// The value files and the journal files of a running node.
 #[derive(Debug)]
 pub(crate) struct ValueFiles {
     /// A thread that outlives the node must not keep the directory locked, or write to it.
     dir: Weak<DataDir>,
     path: PathBuf,
     state: Mutex<State>,
+    open: Arc<OpenFiles>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     /// The files that have not been handed over for deletion.
-    files: BTreeMap<u64, Arc<ValueFile>>,
+    files: BTreeMap<u64, Arc<StoredFile>>,
     last_number: u64,
     /// The files that were there at the start, until it is known which of them are needed.
-    found: BTreeMap<u64, Arc<ValueFile>>,
-    /// The files of the latest checkpoint that this process has committed.
-    committed: FileSet,
+    found: Vec<Arc<StoredFile>>,
+    /// The files of the snapshot that a restart would load. The replica's store cannot stand in for
+    /// this, because it is dropped when the node stops.
+    committed: StoreFiles,
+    undo_released: Revision,
+    closed_at: Instant,
+}
+
+impl State {
+    fn hold(&mut self, listed: StoreFiles) {
+        self.committed = listed;
+        self.committed.give_up_undo(self.undo_released);
+    }
+}
+
+/// The descriptors that stay open, by the numbers of their files.
+#[derive(Debug, Default)]
+struct OpenFiles(Mutex<BTreeMap<u64, Arc<File>>>);
+
+impl OpenFiles {
+    fn get(&self, number: u64, path: &Path) -> io::Result<Arc<File>> {
+        if let Some(file) = lock(&self.0).get(&number) {
+            return Ok(file.clone());
+        }
+        let file = Arc::new(descriptors::retry(|| File::open(path))?);
+        let mut open = lock(&self.0);
+        // The oldest files have the fewest values that are still read.
+        if open.len() >= OPEN_FILES_MAX {
+            open.pop_first();
+        }
+        open.insert(number, file.clone());
+        Ok(file)
+    }
+
+    fn close(&self, number: u64) {
+        lock(&self.0).remove(&number);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A file that is read by its path.
 #[derive(Debug)]
-pub(in crate::storage) struct ValueFile {
+struct StoredFile {
+    number: u64,
     path: PathBuf,
     length: u64,
+    open: Arc<OpenFiles>,
+    /// Why the latest read that has failed did so.
+    failure: Mutex<Option<io::Error>>,
 }
 
-impl ValueFile {
-    pub(in crate::storage) fn at(path: PathBuf) -> Self {
-        Self { length: fs::metadata(&path).map_or(0, |metadata| metadata.len()), path }
+impl StoredFile {
+    fn new(number: u64, path: PathBuf, length: u64, open: &Arc<OpenFiles>) -> Arc<Self> {
+        Arc::new(Self { number, path, length, open: open.clone(), failure: Mutex::default() })
     }
 }
 
-impl ReadAt for ValueFile {
+impl ReadAt for StoredFile {
     fn length(&self) -> u64 {
         self.length
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
-        let file = descriptors::retry(|| File::open(&self.path));
-        let mut buffer = vec![0; bytes];
-        file.and_then(|file| file.read_exact_at(&mut buffer, offset)).map_err(|_| Corrupt)?;
-        Ok(buffer)
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
+        let file = self.open.get(self.number, &self.path);
+        file.and_then(|file| file.read_exact_at(buffer, offset)).map_err(|error| {
+            *lock(&self.failure) = Some(error);
+            Corrupt
+        })
     }
 
     #[cfg(target_os = "linux")]
     fn uncache(&self, range: std::ops::Range<u64>) {
         use rustix::fs::{Advice, fadvise};
         let length = std::num::NonZeroU64::new(range.end - range.start);
-        if let Ok(file) = File::open(&self.path) {
-            let _ = fadvise(file, range.start, length, Advice::DontNeed);
+        if let Ok(file) = self.open.get(self.number, &self.path) {
+            let _ = fadvise(&*file, range.start, length, Advice::DontNeed);
         }
     }
+}
+
+/// An open descriptor would keep the space of a deleted file.
+impl Drop for StoredFile {
+    fn drop(&mut self) {
+        self.open.close(self.number);
+    }
+}
+
+/// A directory that can say why the core could not read one of its files.
+pub(in crate::storage) trait Explain: Directory {
+    /// The path of the file, and the error of its latest failed read. Without one, its bytes were
+    /// wrong.
+    fn explain(&self, id: FileId) -> (PathBuf, Option<io::Error>);
 }
 
 impl ValueFiles {
     /// Lists the files of a directory that has just been recovered.
     pub(in crate::storage) fn new(dir: &Arc<DataDir>) -> io::Result<Self> {
-        let mut state = State::default();
+        let open = Arc::default();
+        let mut files = BTreeMap::new();
         for (name, path) in own_files(dir.path())? {
-            if let Name::Values(number) = name {
-                state.files.insert(number, Arc::new(ValueFile::at(path)));
-                state.last_number = state.last_number.max(number);
+            if let Name::File(FileId { number, .. }) = name {
+                let length = fs::metadata(&path)?.len();
+                files.insert(number, StoredFile::new(number, path, length, &open));
             }
         }
-        state.found = state.files.clone();
-        Ok(Self { dir: Arc::downgrade(dir), path: dir.path().to_owned(), state: state.into() })
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let state = State {
+            last_number: files.last_key_value().map_or(0, |(number, _)| *number),
+            found: files.values().cloned().collect(),
+            files,
+            committed: StoreFiles::default(),
+            undo_released: Revision(0),
+            closed_at: Instant::now(),
+        };
+        let path = dir.path().to_owned();
+        Ok(Self { dir: Arc::downgrade(dir), path, state: state.into(), open })
     }
 
     /// Lets the files from before the start go, except those that the intact snapshot lists.
-    pub(crate) fn on_loaded(&self, listed: &FileSet) {
-        let found = &mut self.state().found;
-        *found = listed.iter().filter_map(|(number, _)| found.remove_entry(&number)).collect();
+    pub(crate) fn on_loaded(&self, listed: StoreFiles) {
+        let state = &mut *lock(&self.state);
+        // A load that was cancelled may end after a later checkpoint.
+        if !std::mem::take(&mut state.found).is_empty() {
+            state.hold(listed);
+        }
     }
 
     /// Holds the files of a snapshot that has been committed, and releases those of the one before.
-    pub(in crate::storage) fn on_committed(&self, listed: FileSet) {
-        let mut state = self.state();
+    pub(in crate::storage) fn on_committed(&self, listed: StoreFiles) {
+        let state = &mut *lock(&self.state);
         state.found.clear();
-        state.committed = listed;
+        state.hold(listed);
     }
 
-    /// Takes the files that nothing holds. The caller deletes them.
+    /// Releases the files that have only undo history up to revision `until`, now and later.
+    pub(crate) fn release_undo(&self, until: Revision) {
+        let state = &mut *lock(&self.state);
+        state.undo_released = state.undo_released.max(until);
+        state.committed.give_up_undo(until);
+    }
+
+    /// The highest revision that [`ValueFiles::release_undo`] has been given.
+    pub(in crate::storage) fn undo_released(&self) -> Revision {
+        lock(&self.state).undo_released
+    }
+
+    /// Takes the files that nothing holds. The caller deletes them, and calls this again soon.
     pub(in crate::storage) fn take_unused(&self) -> Vec<PathBuf> {
-        let files = &mut self.state().files;
-        let unused = files.extract_if(.., |_, file| Arc::strong_count(file) == 1);
+        let state = &mut *lock(&self.state);
+        if state.closed_at.elapsed() >= CLOSE_INTERVAL {
+            state.closed_at = Instant::now();
+            lock(&self.open.0).clear();
+        }
+        let unused = state.files.extract_if(.., |_, file| Arc::strong_count(file) == 1);
         unused.map(|(_, file)| file.path.clone()).collect()
     }
 
-    /// The files of the latest checkpoint that this process has committed.
-    pub(in crate::storage) fn committed(&self) -> FileSet {
-        self.state().committed.clone()
+    /// The numbers of the files of the latest checkpoint.
+    pub(in crate::storage) fn committed(&self) -> BTreeSet<u64> {
+        lock(&self.state).committed.numbers().collect()
     }
 
-    /// The directory for one flush or load. `on_written` gets the length of each block, and returns
-    /// whether the log is waiting for it.
-    pub(crate) fn directory<F: FnMut(usize) -> bool>(&self, on_written: F) -> Directory<'_, F> {
-        Directory { files: self, on_written, failure: None }
+    /// The directory for one checkpoint or load. `on_written` gets the length of each block, and
+    /// returns whether the log is waiting for it.
+    pub(crate) fn directory<F: FnMut(usize) -> bool>(&self, on_written: F) -> Running<'_, F> {
+        Running { files: self, on_written, failure: None }
     }
 
     /// Creates an empty file with a new number.
-    fn create(&self) -> io::Result<(u64, PathBuf, File)> {
+    fn create(&self, kind: FileKind) -> io::Result<(u64, PathBuf, File)> {
         let dir = self.dir.upgrade().ok_or(ErrorKind::Interrupted)?;
         dir.check_in_place()?;
         let number = {
-            let last = &mut self.state().last_number;
+            let last = &mut lock(&self.state).last_number;
             *last = last.checked_add(1).ok_or(ErrorKind::InvalidData)?;
             *last
         };
-        let path = value_file(&self.path, number);
+        let path = self.path.join(file_name(FileId { number, kind }));
         create_private(&path).map(|file| (number, path, file))
     }
 }
@@ -146,14 +243,14 @@ pub(crate) fn corruption_in(error: &io::Error) -> Option<CorruptFile> {
     error.get_ref()?.downcast_ref().copied()
 }
 
-/// Reads and creates value files, and remembers why that has failed.
-pub(crate) struct Directory<'a, F> {
+/// Reads and creates a running node's files, and remembers why that has failed.
+pub(crate) struct Running<'a, F> {
     files: &'a ValueFiles,
     on_written: F,
     failure: Option<io::Error>,
 }
 
-impl<F: FnMut(usize) -> bool> Directory<'_, F> {
+impl<F: FnMut(usize) -> bool> Running<'_, F> {
     /// The cause of the latest [`NoSpace`], which may be any error.
     pub(crate) fn take_failure(&mut self) -> io::Error {
         self.failure.take().unwrap_or_else(|| ErrorKind::StorageFull.into())
@@ -162,9 +259,10 @@ impl<F: FnMut(usize) -> bool> Directory<'_, F> {
     /// Writes a new file durably, and returns its length in bytes.
     fn fill(
         &mut self,
-        mut file: File,
+        file: File,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> io::Result<u64> {
+        let mut file = BufWriter::with_capacity(WRITE_BYTES, file);
         let mut length = 0;
         let mut unsynced = 0;
         let mut result = Ok(());
@@ -174,39 +272,50 @@ impl<F: FnMut(usize) -> bool> Directory<'_, F> {
             result = file.write_all(block);
             // An early fsync delays no later one of the log, but is of no use while the log waits.
             if !(self.on_written)(block.len()) && unsynced >= SYNC_BYTES && result.is_ok() {
-                (unsynced, result) = (0, file.sync_data());
+                unsynced = 0;
+                result = file.flush().and_then(|()| file.get_ref().sync_data());
             }
             if result.is_ok() { Ok(()) } else { Err(NoSpace) }
         });
         result.and(written.map_err(|NoSpace| ErrorKind::StorageFull.into()))?;
-        file.sync_all()?;
+        file.flush()?;
+        file.get_ref().sync_all()?;
         descriptors::retry(|| sync_directory(&self.files.path))?;
         Ok(length)
     }
 }
 
-impl<F: FnMut(usize) -> bool> ValueDirectory for Directory<'_, F> {
-    fn open(&self, number: u64) -> SharedFile {
-        let state = &mut *self.files.state();
+impl<F: FnMut(usize) -> bool> Explain for Running<'_, F> {
+    fn explain(&self, id: FileId) -> (PathBuf, Option<io::Error>) {
+        let file = lock(&self.files.state).files.get(&id.number).cloned();
+        (self.files.path.join(file_name(id)), file.and_then(|file| lock(&file.failure).take()))
+    }
+}
+
+impl<F: FnMut(usize) -> bool> Directory for Running<'_, F> {
+    fn open(&self, id: FileId) -> SharedFile {
+        let state = &mut *lock(&self.files.state);
         // A new file must not take the number of one that is missing.
-        state.last_number = state.last_number.max(number);
-        let missing = || ValueFile { path: value_file(&self.files.path, number), length: 0 };
-        state.files.get(&number).cloned().unwrap_or_else(|| Arc::new(missing()))
+        state.last_number = state.last_number.max(id.number);
+        let path = self.files.path.join(file_name(id));
+        let missing = || StoredFile::new(id.number, path, 0, &self.files.open);
+        state.files.get(&id.number).cloned().unwrap_or_else(missing)
     }
 
     fn create(
         &mut self,
+        kind: FileKind,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> Result<(u64, SharedFile), NoSpace> {
-        let created = self.files.create().and_then(|(number, path, file)| {
+        let created = self.files.create(kind).and_then(|(number, path, file)| {
             // The partial file's space is freed at once, since the disk may be full.
             let length = self.fill(file, write).inspect_err(|_| _ = fs::remove_file(&path))?;
-            Ok((number, Arc::new(ValueFile { path, length })))
+            Ok(StoredFile::new(number, path, length, &self.files.open))
         });
         match created {
-            Ok((number, file)) => {
-                self.files.state().files.insert(number, file.clone());
-                Ok((number, file))
+            Ok(file) => {
+                lock(&self.files.state).files.insert(file.number, file.clone());
+                Ok((file.number, file))
             }
             Err(error) => {
                 // A later full disk must not hide an error that stops the node.
@@ -218,21 +327,41 @@ impl<F: FnMut(usize) -> bool> ValueDirectory for Directory<'_, F> {
     }
 }
 
-/// The value files of a stopped node. New ones go to `scratch`, so the directory is not changed.
+/// The files of a stopped node. New ones go to `scratch`, so the directory is not changed.
 pub(in crate::storage) struct Stopped<'a> {
-    pub(in crate::storage) path: &'a Path,
-    pub(in crate::storage) scratch: raft_kv_backup::Scratch,
+    path: &'a Path,
+    pub(in crate::storage) scratch: Scratch,
+    open: Arc<OpenFiles>,
+    opened: RefCell<BTreeMap<u64, Arc<StoredFile>>>,
 }
 
-impl ValueDirectory for Stopped<'_> {
-    fn open(&self, number: u64) -> SharedFile {
-        Arc::new(ValueFile::at(value_file(self.path, number)))
+impl<'a> Stopped<'a> {
+    pub(in crate::storage) fn new(path: &'a Path) -> Self {
+        Self { path, scratch: Scratch::new(None), open: Arc::default(), opened: RefCell::default() }
+    }
+}
+
+impl Explain for Stopped<'_> {
+    fn explain(&self, id: FileId) -> (PathBuf, Option<io::Error>) {
+        let failure =
+            self.opened.borrow().get(&id.number).and_then(|file| lock(&file.failure).take());
+        (self.path.join(file_name(id)), failure)
+    }
+}
+
+impl Directory for Stopped<'_> {
+    fn open(&self, id: FileId) -> SharedFile {
+        let path = self.path.join(file_name(id));
+        let length = fs::metadata(&path).map_or(0, |metadata| metadata.len());
+        let new = || StoredFile::new(id.number, path, length, &self.open);
+        self.opened.borrow_mut().entry(id.number).or_insert_with(new).clone()
     }
 
     fn create(
         &mut self,
+        kind: FileKind,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> Result<(u64, SharedFile), NoSpace> {
-        self.scratch.create(write)
+        self.scratch.create(kind, write)
     }
 }

@@ -18,6 +18,7 @@ use crate::storage::clones::Clones;
 use crate::storage::files::DISK_FULL_RETRY;
 use crate::storage::files::datadir::{DataDir, is_full};
 use crate::storage::files::name::{IDENTITY, Name};
+use crate::storage::files::undo;
 use crate::storage::files::values::ValueFiles;
 use crate::storage::log::live_files::{Fingerprint, LiveFiles};
 use crate::storage::log::old_entries::{FoundLog, OldEntries};
@@ -27,7 +28,7 @@ use checkpoint::Checkpoint;
 use purge::FinishingPurge;
 use raft_kv_core::id::{EntryId, Index, WriteSeq};
 use raft_kv_core::replica::storage::{StorageInput, StorageTask};
-use raft_kv_core::values::FileSet;
+use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::wal::{DiskWrite, Op, Wal};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -41,6 +42,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
+use tracing::warn;
 
 /// How often to poll background work. Also the idle time after which a sync marker is appended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -102,6 +104,14 @@ impl WriterHandle {
         match task {
             // This must not wait for the disk, which may be what the holder has to hurry for.
             StorageTask::Hurry(holder) => self.clones.hurry(holder),
+            StorageTask::ReleaseUndo { until, reason } => {
+                self.values.release_undo(until);
+                undo::report_removal(until, reason);
+            }
+            StorageTask::ReportCorruptJournal(number) => warn!(
+                "journal file {number:016x} is corrupt or missing, and is being written again from \
+                 memory; check the disk"
+            ),
             task => self.enqueue(Job::Task(task)),
         }
     }
@@ -358,7 +368,9 @@ impl Writer {
             StorageTask::FinishPurge { purge, first_segment } => {
                 self.finish_purge(purge, first_segment)?;
             }
-            StorageTask::Hurry(_) => unreachable!("the handle does not queue it"),
+            StorageTask::Hurry(_)
+            | StorageTask::ReleaseUndo { .. }
+            | StorageTask::ReportCorruptJournal(_) => unreachable!("the handle does not queue it"),
         }
         Ok(())
     }
@@ -367,10 +379,13 @@ impl Writer {
         self.preallocator.poll().map_err(|error| Failure::new(self.dir.path(), error))
     }
 
-    /// Deletes the unused value files. Recycles the retired segments that the replica does not want
-    /// kept, or all of them if the disk `is_full`.
+    /// Deletes the unused value and journal files. Recycles the retired segments that the replica
+    /// does not want kept, or all of them if the disk `is_full`.
     fn release_retired(&mut self, is_full: bool) {
         self.retired.checked_at = Instant::now();
+        if let Checkpoint::Failed(snapshot) = &mut self.checkpoint {
+            snapshot.store.give_up_undo(self.values.undo_released());
+        }
         self.preallocator.remove(self.values.take_unused());
         if !self.retired.segments.is_empty() {
             let kept = self.old_entries.retain(self.retired.segments.clone(), is_full);
@@ -533,7 +548,7 @@ impl Writer {
         }
         self.wal.on_synced();
         if unsynced.has_installed {
-            self.values.on_committed(FileSet::default());
+            self.values.on_committed(StoreFiles::default());
         }
         while self.segments.len() > 1 {
             self.segments.pop_first();

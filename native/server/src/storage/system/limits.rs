@@ -34,15 +34,10 @@ fn usable_address_space() -> Option<u64> {
     getrlimit(Resource::As).current.map(|bytes| bytes / 2)
 }
 
-/// Measures the disks of the node whose files are in `data_dir`, and which has undo files and
-/// retired segments of these sizes. Returns `None` if the file system reports no size. Blocks for
+/// Measures the disks of the node whose files are in `data_dir`, and which has retired segments of
+/// this size. Returns `None` if the file system reports no size. Blocks for
 /// as long as that does.
-pub(crate) fn measure_disks(
-    data_dir: &Path,
-    undo_bytes: impl Fn() -> u64,
-    retired_bytes: u64,
-) -> Option<DiskSpace> {
-    let undo_before = undo_bytes();
+pub(crate) fn measure_disks(data_dir: &Path, retired_bytes: u64) -> Option<DiskSpace> {
     let own_before = own_bytes(data_dir);
     let data = measure_volume(data_dir)?;
     let own = own_before.zip(own_bytes(data_dir));
@@ -51,7 +46,6 @@ pub(crate) fn measure_disks(
         log: measure_volume(&data_dir.join(WAL_LINK)).unwrap_or(data),
         own_bytes_min: own.map_or(0, |(before, after)| before.min(after)),
         own_bytes_max: own.map_or(u64::MAX, |(before, after)| before.max(after)),
-        undo_bytes: undo_before.max(undo_bytes()),
         retired_bytes,
         segment_bytes: SEGMENT_BYTES,
     })

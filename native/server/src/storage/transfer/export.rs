@@ -109,7 +109,7 @@ pub fn read(
     let mut warnings = Vec::from_iter(corruption.map(|reason| loss(&reason, &state)));
     if salvages {
         warnings.extend(state.store.delete_unreadable_keys().map(|keys| lost_keys(&keys)));
-    } else if let Err(corruption) = state.store.values().verify(&state.store.live_values()) {
+    } else if let Err(corruption) = state.store.verify_values() {
         return Err(rescuable(path, &corruption.to_string()));
     }
     let backup = Backup::new(Source::DataDirectory, identity.cluster, state);

@@ -80,8 +80,7 @@ pub(in crate::storage) fn delete_if_empty(aside: &Path) -> bool {
         let _ = fs::remove_file(file);
     }
     wal_dir::delete_if_empty(&member);
-    // Without a log, there are no changes to undo.
-    let _ = fs::remove_dir_all(member.join(undo::FOLDER));
+    let _ = fs::remove_file(member.join(undo::MARKER));
     // A conversion from etcd may have left this folder empty.
     let _ = fs::remove_dir(member.join(WAL));
     [&*member, aside].into_iter().try_for_each(fs::remove_dir).is_ok()

@@ -18,7 +18,6 @@ use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Incarnation, Index, LeaseId};
 use raft_kv_core::request::{Consistency, Reply, Request, Response, Status};
-use raft_kv_core::store::undo::{UndoHistory, UndoSource};
 use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wire::Frame;
@@ -27,8 +26,6 @@ use std::sync::Arc;
 pub(super) struct Fixture {
     pub model: Model,
     pub store: Store,
-    /// Set to keep what is compacted. The store frees nothing, so it needs no files.
-    pub undo: Option<UndoHistory>,
     pub caller: Caller,
     pub cluster: Incarnation,
     pub has_quorum: bool,
@@ -46,7 +43,6 @@ impl Fixture {
         let mut fixture = Self {
             model: Model::new(0, Clock::Elapsed),
             store: Store::default(),
-            undo: None,
             caller: Caller::Anonymous,
             cluster: Incarnation(1),
             has_quorum: true,
@@ -58,10 +54,6 @@ impl Fixture {
         keys.iter().for_each(|key| fixture.put(key, "old"));
         fixture.reconnect();
         fixture
-    }
-
-    fn undo(&self) -> UndoSource<'_> {
-        UndoSource { history: self.undo.as_ref(), directory: None }
     }
 
     pub(super) fn reconnect(&mut self) {
@@ -130,8 +122,7 @@ impl Fixture {
                 };
                 keys.map_or(Ok(()), |keys| self.store.auth().require_read(&self.caller, &keys))?;
                 WorkBudget::unlimited(|budget| {
-                    let found =
-                        self.store.read_with(self.undo(), &read, &Limits::default(), budget);
+                    let found = self.store.read(&read, &Limits::default(), budget);
                     self.work += if matches!(read, Read::Range(_)) { budget.spent() } else { 0 };
                     found
                 })
@@ -159,7 +150,7 @@ impl Fixture {
         let mut status = run.sim().nodes().find_map(|node| node.replica()).unwrap().status();
         status.configuration.cluster_incarnation = self.cluster;
         status.store.revision = self.store.revision();
-        status.store.oldest_revision = self.undo().oldest(&self.store).0;
+        status.store.oldest_revision = self.store.oldest().0;
         status.txn_limits.operations_max = self.operations_max;
         status
     }

@@ -5,9 +5,7 @@ use super::rows;
 use crate::cluster::keys::model::Action;
 use raft_kv_core::api::{Moment, Write};
 use raft_kv_core::id::Incarnation;
-use raft_kv_core::id::Index;
 use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::store::undo::{MemoryDirectory, UndoHistory, UndoSettings};
 use raft_kv_core::time::UnixTime;
 use raft_kv_display::samples::{DEPLOYMENTS, SECRETS};
 use std::time::Duration;
@@ -66,8 +64,8 @@ fn compacted_moment_is_explained() {
 #[test]
 fn compacted_moment_is_compared_and_reverted_from_the_undo_history() {
     let mut browser = with_changes();
-    let settings = UndoSettings::new(Duration::MAX, Index(0), Incarnation(1));
-    browser.undo = Some(UndoHistory::open(settings, [], &MemoryDirectory::new(), &mut Vec::new()));
+    // The store frees nothing, so it needs no files.
+    browser.store.keep_undo(Some(Duration::MAX));
     browser.apply(Write::Compact { revision: Revision(9) });
     browser.open("/app/?at=5");
     browser.assert_shows("What has changed since the compacted revision 5");

@@ -1,16 +1,17 @@
 //! Prepares and commits checkpoints, as the replica's
 //! [storage](raft_kv_core::replica::storage::StorageTask) orders.
 //!
-//! A *checkpoint* is a local snapshot together with the value files that it lists. It is written in
+//! A *checkpoint* is a local snapshot together with the files that it lists. It is written in
 //! two phases:
 //!
-//! 1. A background thread *prepares* it: new value files, and the snapshot under a temporary name.
-//!    Recovery uses none of these files, so after a failure they can all be deleted.
+//! 1. A background thread *prepares* it: new value and journal files, and the snapshot under a
+//!    temporary name. Recovery uses none of these files, so after a failure they can all be
+//!    deleted.
 //! 2. The writer thread *commits* it, in [`Writer::commit_checkpoint`]. Nothing else changes which
 //!    checkpoint a restart loads, or releases the files of the previous one.
 //!
 //! If a commit fails, a restart may load either checkpoint. The writer then stops, and since it is
-//! the only thread that has value files deleted, the files of both stay.
+//! the only thread that has those files deleted, the files of both stay.
 
 use super::{Failure, Writer};
 use crate::background;
@@ -23,8 +24,8 @@ use crate::storage::files::values::ValueFiles;
 use crate::storage::system::limits::measure_volume;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::replica::storage::{CloneHolder, Shortage, StorageInput, flush_values};
-use raft_kv_core::values::FileSet;
+use raft_kv_core::replica::storage::{CloneHolder, Shortage, StorageInput};
+use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
 use std::fs;
@@ -50,8 +51,8 @@ pub(super) struct Prepared {
     meta: SnapshotMeta,
     /// The snapshot file.
     temporary: PathBuf,
-    /// The value files that it lists.
-    files: FileSet,
+    /// The files that it lists.
+    files: StoreFiles,
 }
 
 impl Checkpoint {
@@ -138,7 +139,7 @@ impl Writer {
         let free_bytes = measure_volume(self.dir.path()).map_or(0, |volume| volume.free_bytes);
         let shares_disk = self.dir.log_path() == self.dir.path();
         self.reports.send(StorageInput::CheckpointFailed(Shortage {
-            missing_bytes: snapshot.store.footprint().checkpoint_bytes().saturating_sub(free_bytes),
+            missing_bytes: snapshot.store.checkpoint_bytes().saturating_sub(free_bytes),
             is_deleting: self.preallocator.is_deleting(),
             spares: if shares_disk { self.preallocator.spares() } else { 0 },
         }));
@@ -188,8 +189,7 @@ impl Writer {
     }
 }
 
-/// Flushes the values, and then writes the snapshot in chunks, so that it is never in memory as a
-/// whole.
+/// Writes the store's files, and then the snapshot that lists them.
 fn prepare(
     dir: &DataDir,
     values: &ValueFiles,
@@ -201,10 +201,10 @@ fn prepare(
     let mut snapshot = snapshot.clone();
     let free_bytes = measure_volume(dir.path()).map_or(u64::MAX, |volume| volume.free_bytes);
     let mut directory = values.directory(|bytes| progress.advance(bytes));
-    let flushed = flush_values(&mut snapshot.store, &mut directory, free_bytes);
-    flushed.map_err(|_| Failure::new(dir.path(), directory.take_failure()))?;
+    let written = snapshot.store.write_files(&mut directory, free_bytes);
+    written.map_err(|_| Failure::new(dir.path(), directory.take_failure()))?;
 
-    let files = snapshot.store.values().files().clone();
+    let files = snapshot.store.files().clone();
     let meta = snapshot.meta.clone();
     let path = dir.snapshot(meta.last);
     let written = dir.write_temporary(&path, |file| {

@@ -6,7 +6,6 @@ use crate::storage::files::datadir::DataDir;
 use crate::storage::files::name::{Name, hex, own_files};
 use raft_kv_core::id::{EntryId, Index};
 use raft_kv_core::replica::storage::StorageInput;
-use raft_kv_core::values::FileSet;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write as _};
@@ -79,16 +78,16 @@ impl Writer {
 }
 
 /// The stems of the files that may have something from before the purge. The latest checkpoint ends
-/// with entry `last`, and has the `listed` value files.
+/// with entry `last`, and has the files with the `listed` numbers.
 fn old_files(
     dir: &DataDir,
     first_clean: u64,
     last: Option<EntryId>,
-    listed: &FileSet,
+    listed: &BTreeSet<u64>,
 ) -> io::Result<BTreeSet<String>> {
     let is_old = |(name, stem): &(Name, String)| match *name {
         Name::Snapshot(id) => Some(id) != last,
-        Name::Values(number) => !listed.contains(number),
+        Name::File(id) => !listed.contains(&id.number),
         // An old snapshot that is being deleted, or one that is being sent or received.
         Name::Temporary if stem.ends_with(".snap") => true,
         _ => {

@@ -141,7 +141,7 @@ fn compacted_segments_are_recycled_and_their_records_do_not_reappear() {
     assert_eq!(entries(directory.path()), (80..=100).collect::<Vec<u64>>());
 }
 
-/// Only the replica knows whether the undo files have the changes that a checkpoint lacks.
+/// Only the replica knows whether a leader's snapshot has overtaken a checkpoint.
 #[test]
 fn checkpoint_is_committed_only_on_order() {
     for is_ordered in [false, true] {

@@ -15,6 +15,7 @@ pub(super) struct Listing {
     /// The retired segments that precede those, also sorted. Any other counts as temporary.
     pub(super) retired: Vec<(u64, PathBuf)>,
     pub(super) snapshots: Vec<PathBuf>,
+    /// The value files and the journal files.
     pub(super) values: Vec<PathBuf>,
     /// Full-length preallocated segments. Shorter ones count as temporary.
     pub(super) spares: Vec<PathBuf>,
@@ -35,7 +36,7 @@ impl Listing {
                 Name::Segment(number) => listing.segments.push((number, file)),
                 Name::Retired(number) => listing.retired.push((number, file)),
                 Name::Snapshot(_) => listing.snapshots.push(file),
-                Name::Values(_) => listing.values.push(file),
+                Name::File(_) => listing.values.push(file),
                 Name::Spare if file.metadata()?.len() >= SEGMENT_BYTES => listing.spares.push(file),
                 Name::Spare | Name::Temporary => listing.temporary.push(file),
                 Name::Quarantined => listing.quarantined.push(file),

@@ -6,7 +6,6 @@
 use super::{Inspected, read_identity};
 use crate::identity::Identity;
 use crate::storage::files::values::Stopped;
-use raft_kv_backup::Scratch;
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::Index;
 use raft_kv_core::raft::Entry;
@@ -88,12 +87,12 @@ impl Inspected {
 fn read_snapshot(path: &Path) -> Option<Snapshot> {
     let mut file = BufReader::new(File::open(path).ok()?);
     let mut decoder = Decoder::for_node(ValueLimits::default());
-    let mut files = Stopped { path: path.parent()?, scratch: Scratch::new(None) };
+    let mut files = Stopped::new(path.parent()?);
     loop {
         let chunk = file.fill_buf().ok()?;
         let length = chunk.len();
         if length == 0 {
-            return decoder.finish_in(&files).ok();
+            return decoder.finish_in(&files, &|| true).ok();
         }
         decoder.push(chunk).ok()?;
         // Without a temporary file, the values stay in memory.

@@ -5,13 +5,12 @@ use super::listing::Listing;
 use crate::descriptors;
 use crate::identity::Identity;
 use crate::storage::files::datadir::{DataDir, fill_with_zeros};
-use crate::storage::files::values::Stopped;
+use crate::storage::files::values::{Explain, Stopped};
 use crate::storage::log::old_entries::FoundLog;
-use raft_kv_backup::Scratch;
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
-use raft_kv_core::values::{CorruptFile, ValueDirectory};
+use raft_kv_core::values::CorruptFile;
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_kv_core::wal::{
     Replay, ReplayError, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot,
@@ -200,19 +199,20 @@ impl StoredSnapshot {
     /// Those of `load`.
     pub fn read(self, proceed: impl Fn() -> bool) -> Result<Snapshot, RecoveryError> {
         let path = raft_kv_backup::file::parent(&self.path).to_owned();
-        let mut files = Stopped { path: &path, scratch: Scratch::new(None) };
+        let mut files = Stopped::new(&path);
         let spill = |store: &mut Store, files: &mut Stopped<'_>| files.scratch.spill(store);
         self.load(ValueLimits::default(), &mut files, spill, proceed)
     }
 
     /// Reads and decodes the snapshot in chunks, since buffering the whole file would double the
     /// memory use. Calls `proceed` before each read, and fails if that returns `false`. A local
-    /// snapshot gets its values from `files`, and a whole one passes them to `spill`.
+    /// snapshot gets its keys and values from `files`, and a whole one passes its values to
+    /// `spill`.
     ///
     /// # Errors
     /// The file is unreadable, corrupt or of another version, or is not the snapshot that the log
     /// refers to.
-    pub(super) fn load<D: ValueDirectory>(
+    pub(super) fn load<D: Explain>(
         self,
         limits: ValueLimits,
         files: &mut D,
@@ -243,7 +243,16 @@ impl StoredSnapshot {
                     .map_err(|error| RecoveryError::Unreadable(self.path.clone(), error))?;
             }
         }
-        let snapshot = decoder.finish_in(files).map_err(corrupt)?;
+        let snapshot = decoder.finish_in(files, &proceed).map_err(|error| match error {
+            SnapshotError::File(id) => match files.explain(id) {
+                (path, Some(error)) if !is_missing(&error) => read_error(&path, error),
+                (path, _) => {
+                    RecoveryError::Corrupt(format!("{} is corrupt or missing", path.display()))
+                }
+            },
+            SnapshotError::Interrupted => read_error(&self.path, io::ErrorKind::Interrupted.into()),
+            error => corrupt(error),
+        })?;
         let is_expected = snapshot.meta == self.meta;
         is_expected.then_some(snapshot).ok_or_else(|| invalid("snapshot does not match the log"))
     }
@@ -282,6 +291,11 @@ pub(super) fn read_error(file: &Path, error: io::Error) -> RecoveryError {
     } else {
         RecoveryError::Unreadable(file.to_owned(), error)
     }
+}
+
+/// Whether `error` means that a file or its end is gone.
+fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
 }
 
 /// Whether `error` is `EIO`. An unreadable sector is data loss, just like a checksum mismatch.

@@ -5,20 +5,21 @@ use super::state::{RecoveryError, StoredSnapshot, read_error, replay_error};
 use crate::descriptors;
 use crate::storage::files::DISK_FULL_RETRY;
 use crate::storage::files::datadir::{DataDir, is_full};
-use crate::storage::files::undo::UndoQueue;
-use crate::storage::files::values::{Directory, ValueFiles};
+use crate::storage::files::name::{Name, own_files};
+use crate::storage::files::values::{Running, ValueFiles};
 use crate::throttle::Throttle;
 use raft_kv_core::config::ValueLimits;
+use raft_kv_core::files::{FileId, FileKind};
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::{LogSize, SnapshotMeta};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::undo::{UndoHistory, UndoTask};
-use raft_kv_core::values::FileSet;
+use raft_kv_core::store::journal::StoreFiles;
+use raft_kv_core::store::journal::undo::UndoSettings;
 use raft_kv_core::wal::{Rebuild, Snapshot};
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use tracing::warn;
 
@@ -32,8 +33,8 @@ pub(crate) struct StoredState {
     /// The segments to read for them, each with its number and the length that no longer changes.
     segments: Vec<(u64, PathBuf, u64)>,
     salt: u32,
-    /// The undo history at startup, and where to write the changes that it lacks.
-    pub(crate) undo: Option<(UndoHistory, UndoQueue)>,
+    /// How the node keeps its undo history, if it keeps any.
+    pub(crate) undo: Option<UndoSettings>,
     /// Whether the latest configuration has no member from which to get a lost value.
     pub(crate) is_sole_member: bool,
 }
@@ -80,10 +81,15 @@ impl StoredState {
         self.last
     }
 
-    /// About how many MiB there are to read, rounded down.
+    /// At most how many MiB there are to read, rounded down.
     pub(crate) fn size_mib(&self) -> u64 {
-        let file = self.snapshot.as_ref().and_then(|(path, _)| fs::metadata(path).ok());
-        (file.map_or(0, |file| file.len()) + self.skipped.bytes as u64) >> 20
+        let snapshot = self.snapshot.as_ref().map(|(path, _)| path.clone());
+        let files = snapshot.as_deref().and_then(Path::parent).and_then(|dir| own_files(dir).ok());
+        let journal = files.into_iter().flatten().filter_map(|(name, path)| {
+            matches!(name, Name::File(FileId { kind: FileKind::Journal, .. })).then_some(path)
+        });
+        let length = |path| fs::metadata(path).map_or(0, |file| file.len());
+        (journal.chain(snapshot.clone()).map(length).sum::<u64>() + self.skipped.bytes as u64) >> 20
     }
 
     /// Reads the state, and as little as possible of its values.
@@ -103,15 +109,14 @@ impl StoredState {
             // A whole snapshot lists no file, so any there are from an interrupted load of it, and
             // this one may need their space.
             if store.values().dirty_bytes() > 0 {
-                values.on_loaded(&FileSet::default());
+                values.on_loaded(StoreFiles::default());
             }
             spill(store, files)
         };
         let checkpoint = self.snapshot.map(|(path, meta)| {
             StoredSnapshot::open(path, &meta)?.load(limits, files, spill_whole, &proceed)
         });
-        let (mut checkpoint, (history, queue)) =
-            (checkpoint.transpose()?.unwrap_or_default(), self.undo.unzip());
+        let mut checkpoint = checkpoint.transpose()?.unwrap_or_default();
         checkpoint.store.values_mut().set_limits(limits);
         // Other members can send the values of a lost file. A sole one must not seem to be intact.
         if let Some(corruption) = checkpoint.store.values().files().unreadable().next()
@@ -119,14 +124,8 @@ impl StoredState {
         {
             return Err(RecoveryError::Corrupt(corruption.to_string()));
         }
-        values.on_loaded(checkpoint.store.values().files());
-        let mut rebuild = Rebuild::new(self.salt, checkpoint, self.last.index, history);
-        let mut write_undo = |write| {
-            if let Some(queue) = &queue {
-                queue.push(UndoTask::Write(Box::new(write)));
-                queue.wait();
-            }
-        };
+        values.on_loaded(checkpoint.store.files());
+        let mut rebuild = Rebuild::new(self.salt, checkpoint, self.last.index, self.undo);
         let mut bytes = Vec::new();
         for (number, path, length) in self.segments.iter().take_while(|_| proceed()) {
             let read = descriptors::retry(|| File::open(path)).and_then(|mut file| {
@@ -134,9 +133,7 @@ impl StoredState {
                 file.read_exact(&mut bytes)
             });
             read.map_err(|error| read_error(path, error))?;
-            rebuild
-                .push(*number, &bytes, &mut write_undo)
-                .map_err(|error| replay_error(path, error))?;
+            rebuild.push(*number, &bytes).map_err(|error| replay_error(path, error))?;
             spill(rebuild.store_mut(), files)
                 .map_err(|error| RecoveryError::Unreadable(path.clone(), error))?;
         }
@@ -148,13 +145,14 @@ impl StoredState {
 /// memory as far as the store's limit allows, so that the node can still serve. Then it waits.
 fn spill(
     store: &mut Store,
-    files: &mut Directory<'_, impl FnMut(usize) -> bool>,
+    files: &mut Running<'_, impl FnMut(usize) -> bool>,
     is_disk_full: &Cell<bool>,
     proceed: impl Fn() -> bool,
 ) -> io::Result<()> {
     static THROTTLE: Throttle = Throttle::new();
     let fits = |store: &Store| {
-        store.footprint().checkpoint_bytes() < store.memory_limit().unwrap_or(u64::MAX)
+        store.footprint().index_bytes() + store.values().dirty_bytes()
+            < store.memory_limit().unwrap_or(u64::MAX)
     };
     while !(is_disk_full.get() && fits(store)) && proceed() {
         is_disk_full.set(store.values_mut().spill(files).is_err());

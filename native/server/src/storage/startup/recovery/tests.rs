@@ -329,10 +329,11 @@ fn new_incarnation_starts_empty_and_quarantines_the_old_files() {
     assert!(opened.has_quarantined_files && opened.spares.is_empty());
     let segment = "segment-0000000000000001.wal";
     let snapshot = "snapshot-0000000000000003-0000000000000001.snap";
+    let journal = "journal-0000000000000001.jnl";
     let quarantined =
-        [IDENTITY, segment, snapshot].map(|name| format!("{QUARANTINE_PREFIX}{name}"));
+        [IDENTITY, journal, segment, snapshot].map(|name| format!("{QUARANTINE_PREFIX}{name}"));
     assert_eq!(names(directory.path(), QUARANTINE_PREFIX), quarantined);
-    for name in [IDENTITY, segment, snapshot] {
+    for name in [IDENTITY, journal, segment, snapshot] {
         let kept = fs::read(member(&directory).join(format!("{QUARANTINE_PREFIX}{name}"))).unwrap();
         assert_eq!(kept, before[&member(&directory).join(name)], "{name}");
     }
@@ -357,13 +358,13 @@ fn oldest_quarantine_survives_later_ones() {
     assert!(before.iter().all(|(file, bytes)| after.get(file) == Some(bytes)));
     let twice = format!("{QUARANTINE_PREFIX}{QUARANTINE_PREFIX}");
     assert_eq!(names(directory.path(), &twice), [format!("{twice}{IDENTITY}")]);
-    assert_eq!(opened.dir.quarantined_files().unwrap().len(), 4);
+    assert_eq!(opened.dir.quarantined_files().unwrap().len(), 5);
     drop(opened);
     let opened =
         inspect(directory.path()).unwrap().quarantine_and_open(next_incarnation()).unwrap();
     assert_eq!(
         opened.dir.quarantined_files().unwrap().len(),
-        4,
+        5,
         "only the first and the newest are kept"
     );
 }
@@ -383,7 +384,7 @@ fn crash_during_quarantine_never_looks_intact() {
     assert_eq!(opened.identity, next_incarnation());
     assert_eq!(
         names(directory.path(), QUARANTINE_PREFIX).len(),
-        3,
+        4,
         "the quarantined files are kept"
     );
 }

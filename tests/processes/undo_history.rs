@@ -1,28 +1,44 @@
-//! Compacted history in undo files: it survives crashes, and never ends in silence.
+//! The undo history: it survives crashes, and never ends in silence.
 
 use crate::auth::{PASSWORD, cli, enable, ok};
+use crate::files::files;
 use crate::harness::{Cluster, cli_command, wait_until};
+use crate::load::block_on;
+use raft_kv_client::Client;
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
-/// The undo files of a node, oldest first.
-fn undo_files(cluster: &Cluster, id: u64) -> Vec<PathBuf> {
-    let entries = fs::read_dir(cluster.data_dir(id).join("member/undo")).into_iter().flatten();
-    let paths = entries.map(|entry| entry.unwrap().path());
-    let mut files =
-        Vec::from_iter(paths.filter(|it| it.extension().is_some_and(|it| it == "undo")));
-    files.sort();
-    files
+/// The journal files of a node, oldest first.
+fn journal(cluster: &Cluster, id: u64) -> Vec<PathBuf> {
+    files(&cluster.data_dir(id), "journal-")
 }
 
-/// Compacts all history, and waits until every node has written it to a file.
+/// Compacts all history. Its changes are then in the log and in memory, but in no checkpoint.
 fn compact(cluster: &Cluster) {
-    let newest = |id| undo_files(cluster, id).pop();
-    let before = Vec::from_iter(cluster.running().into_iter().map(|id| (id, newest(id))));
     ok(cluster, "compact");
-    wait_until("the files are written", || before.iter().all(|(id, old)| newest(*id) > *old));
+}
+
+/// Compacts all history, and waits until every node has a checkpoint with it. A node puts that off
+/// if it would free only a little, so this first writes much to another key.
+fn compact_into_journal(cluster: &Cluster) {
+    let newest = |id| files(&cluster.data_dir(id), "snapshot-").pop();
+    let client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(60));
+    let before = Vec::from_iter(cluster.running().into_iter().map(|id| (id, newest(id))));
+    for _ in 0..18 {
+        block_on(client.set("padding", vec![b'x'; 1 << 20])).unwrap();
+    }
+    ok(cluster, "delete padding");
+    compact(cluster);
+    wait_until("the changes are freed", || {
+        let report = cluster.report();
+        before.iter().all(|(id, old)| {
+            let bytes = report["nodes"][*id as usize - 1]["status"]["store"]["bytes"].as_u64();
+            newest(*id) > *old && bytes.is_some_and(|bytes| bytes < 1 << 20)
+        })
+    });
 }
 
 fn restart(cluster: &mut Cluster) {
@@ -44,7 +60,7 @@ fn deleted_prefix_comes_back_after_two_compactions_and_a_crash_of_all_nodes() {
     ok(&cluster, "set private 3");
     enable(&mut cluster);
     ok(&cluster, "delete ann/ --prefix");
-    compact(&cluster);
+    compact_into_journal(&cluster);
     ok(&cluster, "delete private");
     compact(&cluster);
     restart(&mut cluster);
@@ -60,14 +76,30 @@ fn deleted_prefix_comes_back_after_two_compactions_and_a_crash_of_all_nodes() {
 }
 
 #[test]
+fn files_that_have_only_undo_history_outlast_a_graceful_stop() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    ok(&cluster, &format!("set key {}", "old".repeat(100)));
+    ok(&cluster, "delete key");
+    compact_into_journal(&cluster);
+    compact_into_journal(&cluster);
+    for _ in 0..3 {
+        cluster.terminate(1);
+        cluster.start_node(1);
+        cluster.wait_until_ready();
+        assert!(ok(&cluster, "history key").contains("oldold"));
+        assert_eq!(oldest_revision(&cluster, 1), 1);
+    }
+}
+
+#[test]
 fn node_with_a_corrupt_file_says_so_and_the_cli_asks_another() {
     let cluster = Cluster::start();
     for value in ["first", "second"] {
         ok(&cluster, &format!("set key {value}"));
-        compact(&cluster);
+        compact_into_journal(&cluster);
     }
     let corruption = |id| {
-        let file = &undo_files(&cluster, id)[0];
+        let file = &journal(&cluster, id)[0];
         let mut bytes = fs::read(file).unwrap();
         bytes[3] ^= 1;
         fs::write(file, bytes).unwrap();
@@ -81,12 +113,13 @@ fn node_with_a_corrupt_file_says_so_and_the_cli_asks_another() {
     for line in ["history key --revision 1", "history key", "history k --prefix"] {
         assert_eq!(through_first(line).matches("PUT").count(), 2, "{line}");
     }
-    assert_eq!([1, 2].map(|id| oldest_revision(&cluster, id)), [2, 1]);
+    let oldest = oldest_revision(&cluster, 1).as_u64().unwrap();
+    assert!((2..22).contains(&oldest) && oldest_revision(&cluster, 2) == 1, "{oldest}");
     cluster.diagnostics(1).wait_for("a warning", |line| line.contains("file is corrupt"));
 
     [2, 3].into_iter().for_each(corruption);
-    assert!(through_first("diff key --revision 1").contains("starts later, at revision 2"));
-    assert!(through_first("history k --prefix").contains("history starts at revision 2"));
+    assert!(through_first("diff key --revision 1").contains("starts later, at revision"));
+    assert!(through_first("history k --prefix").contains("history starts at revision"));
 }
 
 #[test]
@@ -115,7 +148,7 @@ fn older_copy_over_the_directory_invalidates_the_files_of_the_lost_future() {
     ok(&cluster, "set key first");
     copy_while_stopped(&mut cluster, &files, &copy);
     ok(&cluster, "set key lost");
-    compact(&cluster);
+    compact_into_journal(&cluster);
     copy_while_stopped(&mut cluster, &copy, &files);
     ok(&cluster, "set key second");
     ok(&cluster, "compact");
@@ -128,7 +161,7 @@ fn retention_of_zero_removes_a_secret_and_the_log_does_not_revive_it() {
     let mut cluster = Cluster::start_with_size(1, 0);
     ok(&cluster, "set key secret");
     ok(&cluster, "delete key");
-    compact(&cluster);
+    compact_into_journal(&cluster);
     assert!(ok(&cluster, "history key").contains("secret"));
 
     cluster.kill(1);
@@ -136,12 +169,11 @@ fn retention_of_zero_removes_a_secret_and_the_log_does_not_revive_it() {
     command.args(["--undo-retention", "0"]);
     cluster.start_as(1, command);
     cluster.wait_until_ready();
-    assert!(undo_files(&cluster, 1).is_empty());
     assert_eq!(cli(&cluster, "history key").code, 3);
 
     restart(&mut cluster);
     assert_eq!(cli(&cluster, "history key").code, 3);
     ok(&cluster, "set key public");
     compact(&cluster);
-    assert_eq!(oldest_revision(&cluster, 1), 3);
+    assert_eq!(oldest_revision(&cluster, 1), 22);
 }

@@ -1,0 +1,299 @@
+//! Writes the files of a checkpoint. The driver does that on another thread, with the clone of the
+//! store that it was given, so it never changes the replica's own store.
+
+use crate::blocks::{Corrupt, NoSpace};
+use crate::error::Limit;
+use crate::files::{Directory, File, FileKind};
+use crate::id::{Index, Revision};
+use crate::store::Store;
+use crate::store::journal::files::{JournalFiles, Progress};
+use crate::store::journal::format::{ChangeFile, ListWriter, RecordWriter, Span, Table, read_list};
+use crate::store::journal::tables::{ROW_BYTES, Row, Tables};
+use crate::store::version::Position;
+use crate::time::UnixTime;
+use crate::values::{Collection, Handle, Reference};
+use std::sync::Arc;
+
+/// A file spans at most this fraction of the undo history's retention.
+const SPAN_DIVISOR: u32 = 16;
+
+/// Opening a file at a restart takes about as long as replaying this many bytes.
+const FILE_BYTES: u64 = 4 << 10;
+
+/// Each file makes every manifest longer, so a new base replaces this many however small they are.
+const OBSOLETE_FILES_MAX: usize = 4_096;
+
+/// Finding the needed values of a rewrite reads the deaths in the undo history. That takes about as
+/// long as rewriting this fraction of the journal files.
+const DEATHS_DIVISOR: u64 = 2;
+
+impl Store {
+    /// The first step of preparing a checkpoint: writes what has changed since the previous one to
+    /// new files in `directory`, on a disk that has `free_bytes`. Blocks.
+    ///
+    /// The store then has the new files, and a [local](crate::wal::snapshot::Encoder::local)
+    /// snapshot of it lists them.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be written. The store is unchanged, and does not use the files so far.
+    pub fn write_files(
+        &mut self,
+        directory: &mut dyn Directory,
+        free_bytes: u64,
+    ) -> Result<(), NoSpace> {
+        // Neither a rewrite nor an early base may take the space that the rest needs.
+        let room_bytes = free_bytes.saturating_sub(self.checkpoint_bytes()) / 2;
+        let mut store = self.clone();
+        store.values.flush(directory)?;
+        store.count_deaths();
+        store.collect_values(room_bytes, directory)?;
+        let wants_base = store.wants_base() && store.base_bytes() <= room_bytes;
+        store.extend_journal(wants_base || store.needs_base(), directory)?;
+        *self = store;
+        Ok(())
+    }
+
+    /// About how many bytes the next checkpoint cannot avoid writing.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        let key_bytes =
+            if self.needs_base() { self.base_bytes() } else { self.unjournaled_bytes() };
+        key_bytes + self.values.dirty_bytes()
+    }
+
+    /// The memory of everything that a restart has to read, in bytes. A base takes less than that.
+    pub(crate) fn base_bytes(&self) -> u64 {
+        let rows = self.leases.by_id().len() + self.sessions.len() + self.claims.by_key().len();
+        self.mvcc.live_bytes() as u64 - self.mvcc.live_large_bytes()
+            + self.footprint().history_from(Limit::Memory, self.compact_revision())
+            + rows as u64 * ROW_BYTES
+    }
+
+    /// The memory of the history that no checkpoint has, without its large values.
+    fn unjournaled_bytes(&self) -> u64 {
+        let after = self.journal.files.progress.revision.max(self.mvcc.floor());
+        self.footprint().history_from(Limit::Memory, after)
+    }
+
+    /// Whether the next checkpoint should write a new base, if the disk has room for it.
+    fn wants_base(&self) -> bool {
+        let files = &self.journal.files;
+        let compacted = self.compact_revision();
+        let obsolete = files.replayed().partition_point(|file| file.last() <= compacted);
+        // The base of a purge has the names of the keys that its last revision has deleted.
+        let purge = self.last_purge;
+        let has_purged_names = purge.index > Index(0)
+            && (purge.revision == files.progress.base_revision && purge.revision < compacted);
+        has_purged_names
+            || obsolete.max(files.rows.len()) > OBSOLETE_FILES_MAX
+            || self.obsolete_journal_bytes() > 0
+    }
+
+    /// By how many bytes a new base would shorten a restart, or 0 unless that is more than half.
+    fn obsolete_journal_bytes(&self) -> u64 {
+        let replayed_bytes = self.journal.files.progress.replayed_bytes + self.unjournaled_bytes();
+        let base_bytes = self.base_bytes();
+        if replayed_bytes / 2 > base_bytes { replayed_bytes - base_bytes } else { 0 }
+    }
+
+    /// About how many bytes of the disk a checkpoint would free by rewriting files. Visits each
+    /// file, but reads none.
+    pub(crate) fn collectable_bytes(&self) -> u64 {
+        // After a gap, only a checkpoint can tell how much has died.
+        if self.mvcc.floor() > self.journal.files.progress.revision {
+            return self.values.files().file_bytes();
+        }
+        self.values.collectable_bytes(self.collection(u64::MAX)) + self.obsolete_journal_bytes()
+    }
+
+    /// Tells the value files which values have died since the previous checkpoint.
+    fn count_deaths(&mut self) {
+        let counted = self.journal.files.progress.revision;
+        if self.has_gap() {
+            let floor = self.mvcc.floor();
+            self.values.reset_counts(self.mvcc.references(), counted.next().min(floor));
+            self.values.count_deaths(self.mvcc.retained_deaths());
+        } else {
+            self.values.count_deaths(self.mvcc.deaths_after(counted));
+        }
+        self.drop_unneeded_files();
+    }
+
+    fn collection(&self, room_bytes: u64) -> Collection {
+        let limits = self.values.limits();
+        let versions = (self.mvcc.index().len() + self.mvcc.history().len()) as u64;
+        let undo =
+            self.journal.files.undo_changes(self.values.files().horizon(), self.mvcc.floor());
+        let search_bytes = versions * limits.collected_bytes_per_key
+            + undo.map(|file| file.file.entry.length).sum::<u64>() / DEATHS_DIVISOR;
+        // A rewrite usually frees more than it writes, so this keeps up with any rate of writes.
+        let usual_bytes = (2 * limits.file_bytes).max(2 * search_bytes);
+        Collection { purge: self.last_purge.revision, search_bytes, room_bytes, usual_bytes }
+    }
+
+    /// Rewrites the value files that are due.
+    fn collect_values(
+        &mut self,
+        room_bytes: u64,
+        directory: &mut dyn Directory,
+    ) -> Result<(), NoSpace> {
+        let collection = self.collection(room_bytes);
+        let horizon = self.values.files().horizon();
+        let floor = self.mvcc.floor();
+        let mut corrupt = Vec::new();
+        let find = |is_selected: &dyn Fn(Handle) -> bool| {
+            let in_memory = self.mvcc.references();
+            let mut found = Vec::from_iter(in_memory.filter(|found| is_selected(found.handle)));
+            for changes in self.journal.files.undo_changes(horizon, floor) {
+                let result = read_deaths(&changes.file, |(death, handle)| {
+                    if horizon < death && death <= floor && is_selected(handle) {
+                        found.push(Reference { handle, death: Some(death) });
+                    }
+                });
+                corrupt.extend(result.is_err().then_some(changes.file.entry.number));
+            }
+            found
+        };
+        self.values.collect(collection, floor, find, directory)?;
+        corrupt.into_iter().for_each(|number| _ = self.mark_corrupt_journal(number));
+        Ok(())
+    }
+
+    /// Adds the changes and the rows that the journal lacks, and perhaps a new base.
+    fn extend_journal(
+        &mut self,
+        writes_base: bool,
+        directory: &mut dyn Directory,
+    ) -> Result<(), NoSpace> {
+        let mut files = JournalFiles::clone(&self.journal.files);
+        let is_corrupt = |file: &File| self.journal.corrupt.contains(&file.entry.number);
+        let oldest = self.oldest_revision();
+
+        // The changes of a corrupt file are written again, as far as they are still in memory.
+        let lost = |changes: &ChangeFile| changes.last() > oldest && is_corrupt(&changes.file);
+        let mut after = files.progress.revision;
+        if let Some(index) = files.changes.iter().position(lost) {
+            after = files.changes[index].span.after;
+            files.changes.truncate(index);
+        }
+        // After a new base, only the undo history needs any compacted change.
+        if writes_base && (self.has_gap() || after <= oldest) {
+            after = oldest;
+            files.changes.clear();
+        }
+
+        let tables = Tables::of(self);
+        let older_tables = std::mem::replace(&mut files.tables, tables.clone());
+        let mut rows = tables.rows_since(&older_tables).take_while(|_| !writes_base).peekable();
+        after = after.max(Revision(1));
+        while after < self.revision() || rows.peek().is_some() {
+            let last = self.end_of_file(after);
+            let has_rows = rows.peek().is_some();
+            let written = self.write_changes(after, last, &mut rows, directory)?;
+            files.progress.replayed_bytes += FILE_BYTES + written.replayed_bytes;
+            files.rows.extend(has_rows.then(|| written.file.clone()));
+            files.changes.extend(written.span.map(|span| ChangeFile { file: written.file, span }));
+            after = last;
+        }
+
+        if writes_base {
+            files.base = Some(self.write_base(&tables, directory)?);
+            files.rows.clear();
+            files.progress = Progress {
+                base_revision: self.compact_revision(),
+                replayed_bytes: self.base_bytes(),
+                purge: self.last_purge.index,
+                ..files.progress
+            };
+        }
+        files.progress.compacted = self.compact_revision();
+        files.progress.revision = self.revision();
+        self.journal.files = Arc::new(files);
+        self.drop_unneeded_files();
+        Ok(())
+    }
+
+    /// The last revision of a file that starts after revision `after`.
+    ///
+    /// A file expires as a whole, so it must not span much time. The changes that have expired
+    /// already share one.
+    fn end_of_file(&self, after: Revision) -> Revision {
+        let Some(undo) = self.journal.undo.filter(|_| after < self.revision()) else {
+            return self.revision();
+        };
+        let first_time = self.time_of(after.next());
+        let expired_before: UnixTime = self.wall_time() - undo.retention;
+        self.first_revision(after.next(), |last| {
+            let next_time = self.time_of(last.next());
+            next_time >= expired_before && next_time - first_time > undo.retention / SPAN_DIVISOR
+        })
+    }
+
+    /// Writes a file with the changes after revision `after` up to `last`, and with all `rows`.
+    fn write_changes(
+        &self,
+        after: Revision,
+        last: Revision,
+        rows: &mut impl Iterator<Item = Row>,
+        directory: &mut dyn Directory,
+    ) -> Result<Written, NoSpace> {
+        let block_bytes = self.values.limits().block_bytes;
+        let mut replayed_bytes = 0;
+        let mut replaced_bytes = 0;
+        let (file, table) = File::create(FileKind::Journal, directory, |writer| {
+            let mut records = RecordWriter::new(block_bytes);
+            let mut deaths = ListWriter::new(block_bytes);
+            let changes = self.mvcc.history().iter_from(&Position::after(after));
+            for (_, change) in changes.take_while(|(position, _)| position.revision <= last) {
+                records.push(&change.new, change.time, change.replaced(), writer)?;
+                replayed_bytes += change.added_bytes() as u64;
+                if let Some(death @ (_, handle)) = change.death() {
+                    deaths.push(&death, writer)?;
+                    replaced_bytes += self.values.files().stored_bytes(handle);
+                }
+            }
+            let mut row_list = ListWriter::new(block_bytes);
+            for row in &mut *rows {
+                row_list.push(&row, writer)?;
+                replayed_bytes += row.bytes();
+            }
+            Ok(Table {
+                records: records.finish(writer)?,
+                rows: row_list.finish(writer)?,
+                deaths: deaths.finish(writer)?,
+            })
+        })?;
+        let span =
+            table.records.last().map(|block| Span { after, last: block.last, replaced_bytes });
+        Ok(Written { file, span, replayed_bytes })
+    }
+
+    /// Writes a file with the keys as of the compacted revision, and with all rows of `tables`.
+    fn write_base(&self, tables: &Tables, directory: &mut dyn Directory) -> Result<File, NoSpace> {
+        let block_bytes = self.values.limits().block_bytes;
+        let created = File::create(FileKind::Journal, directory, |writer| {
+            let mut records = RecordWriter::new(block_bytes);
+            for (version, time) in self.mvcc.compacted_state() {
+                records.push(version, time, None, writer)?;
+            }
+            let mut rows = ListWriter::new(block_bytes);
+            tables.rows_since(&Tables::default()).try_for_each(|row| rows.push(&row, writer))?;
+            let records = records.finish(writer)?;
+            Ok(Table { records, rows: rows.finish(writer)?, deaths: Vec::new() })
+        });
+        created.map(|(file, _)| file)
+    }
+}
+
+/// A new file that is not a base.
+struct Written {
+    file: File,
+    /// `None` if it has only rows.
+    span: Option<Span>,
+    /// What it adds to [`Progress::replayed_bytes`].
+    replayed_bytes: u64,
+}
+
+fn read_deaths(file: &File, visit: impl FnMut((Revision, Handle))) -> Result<(), Corrupt> {
+    read_list(file, &file.table::<Table>()?.deaths, visit)
+}

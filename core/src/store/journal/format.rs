@@ -1,0 +1,223 @@
+//! The format of a journal file, which `docs/formats.md` specifies.
+//!
+//! A file has three lists, each in as many blocks as it needs: the *records* of versions, the
+//! *rows* of the [tables](super::tables), and the *deaths* of large values. A search of the undo
+//! history reads only the first, and the rewrite of a value file only the last.
+
+use crate::api::{Author, Stamp};
+use crate::binary;
+use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace};
+use crate::files::File;
+use crate::id::Revision;
+use crate::store::version::{Position, Version};
+use crate::time::{ClusterTime, UnixTime};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A file that has the changes of consecutive revisions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ChangeFile {
+    pub(super) file: File,
+    pub(super) span: Span,
+}
+
+/// What a manifest says about the changes in a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Span {
+    /// The revision before the first change.
+    pub(super) after: Revision,
+    pub(super) last: Mark,
+    /// About how many bytes of the value files the replaced values take.
+    pub(super) replaced_bytes: u64,
+}
+
+impl ChangeFile {
+    pub(super) fn last(&self) -> Revision {
+        self.span.last.position.revision
+    }
+}
+
+/// Identifies a change. Both fields ascend in the journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Mark {
+    pub(super) position: Position,
+    pub(super) time: UnixTime,
+}
+
+/// The last block of a file.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Table {
+    pub(super) records: Vec<RecordBlock>,
+    pub(super) rows: Vec<Block>,
+    /// Each death is a revision and a handle.
+    pub(super) deaths: Vec<Block>,
+}
+
+/// A block of records, with its first and its last one.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct RecordBlock {
+    pub(super) first: Position,
+    pub(super) last: Mark,
+    pub(super) block: Block,
+}
+
+/// Collects the elements of a list, and writes them in blocks of about `block_bytes`.
+pub(super) struct ListWriter {
+    block_bytes: usize,
+    buffer: Vec<u8>,
+    blocks: Vec<Block>,
+}
+
+impl ListWriter {
+    pub(super) fn new(block_bytes: usize) -> Self {
+        Self { block_bytes, buffer: Vec::new(), blocks: Vec::new() }
+    }
+
+    pub(super) fn push(
+        &mut self,
+        element: &impl Serialize,
+        writer: &mut BlockWriter<'_>,
+    ) -> Result<(), NoSpace> {
+        binary::append(element, &mut self.buffer);
+        if self.buffer.len() >= self.block_bytes {
+            self.blocks.push(writer.write(&self.buffer)?);
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self, writer: &mut BlockWriter<'_>) -> Result<Vec<Block>, NoSpace> {
+        if !self.buffer.is_empty() {
+            self.blocks.push(writer.write(&self.buffer)?);
+        }
+        Ok(self.blocks)
+    }
+}
+
+/// Passes each element of the list in these `blocks` of `file` to `visit`. Blocks.
+pub(super) fn read_list<Element: DeserializeOwned>(
+    file: &File,
+    blocks: &[Block],
+    mut visit: impl FnMut(Element),
+) -> Result<(), Corrupt> {
+    let mut content = Vec::new();
+    let mut compressed = Vec::new();
+    for block in blocks {
+        block.read(&*file.content, &mut content, &mut compressed)?;
+        let mut rest = &content[..];
+        while !rest.is_empty() {
+            let (element, later) = binary::take(rest).ok_or(Corrupt)?;
+            visit(element);
+            rest = later;
+        }
+    }
+    Ok(())
+}
+
+/// Like a [`ListWriter`], for records.
+pub(super) struct RecordWriter {
+    block_bytes: usize,
+    buffer: Vec<u8>,
+    /// The first and the last record in `buffer`.
+    marks: Option<(Position, Mark)>,
+    /// The record that is being encoded.
+    record: Vec<u8>,
+    blocks: Vec<RecordBlock>,
+}
+
+impl RecordWriter {
+    pub(super) fn new(block_bytes: usize) -> Self {
+        Self {
+            block_bytes,
+            buffer: Vec::new(),
+            marks: None,
+            record: Vec::new(),
+            blocks: Vec::new(),
+        }
+    }
+
+    /// Adds the record of a version that was proposed at `time`. It has the version that this has
+    /// replaced too, so that the undo history can show a change without a search.
+    pub(super) fn push(
+        &mut self,
+        new: &Version,
+        time: ClusterTime,
+        replaced: Option<&Version>,
+        writer: &mut BlockWriter<'_>,
+    ) -> Result<(), NoSpace> {
+        let mark = Mark { position: new.position, time: new.stamp.time };
+        let replaced = replaced.map(|old| (old, &old.stamp));
+        self.record.clear();
+        binary::append(&(mark, new, &new.stamp.author, time, replaced), &mut self.record);
+        binary::append(&self.record.len(), &mut self.buffer);
+        self.buffer.extend_from_slice(&self.record);
+        self.marks.get_or_insert((mark.position, mark)).1 = mark;
+        if self.buffer.len() >= self.block_bytes { self.end_block(writer) } else { Ok(()) }
+    }
+
+    fn end_block(&mut self, writer: &mut BlockWriter<'_>) -> Result<(), NoSpace> {
+        if let Some((first, last)) = self.marks.take() {
+            self.blocks.push(RecordBlock { first, last, block: writer.write(&self.buffer)? });
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(
+        mut self,
+        writer: &mut BlockWriter<'_>,
+    ) -> Result<Vec<RecordBlock>, NoSpace> {
+        self.end_block(writer).map(|()| self.blocks)
+    }
+}
+
+/// A record of which only the start is decoded. A search needs no more to skip it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Record<'a> {
+    pub(super) mark: Mark,
+    pub(super) key: &'a [u8],
+    /// What follows the mark.
+    encoded: &'a [u8],
+}
+
+impl<'a> Record<'a> {
+    /// The records in the content of a block, of which there is at least one.
+    pub(super) fn all_in(mut content: &'a [u8]) -> Result<Vec<Self>, Corrupt> {
+        let mut records = Vec::new();
+        while records.is_empty() || !content.is_empty() {
+            let (record, rest): (&[u8], _) = binary::take(content).ok_or(Corrupt)?;
+            let (mark, encoded) = binary::take(record).ok_or(Corrupt)?;
+            // A version starts with its key.
+            let (key, _) = binary::take(encoded).ok_or(Corrupt)?;
+            records.push(Self { mark, key, encoded });
+            content = rest;
+        }
+        Ok(records)
+    }
+
+    /// The version, and when it was proposed. `share` returns the copy of its author to use.
+    pub(super) fn version(
+        self,
+        share: impl FnOnce(Author) -> Arc<Author>,
+    ) -> Result<(Version, ClusterTime), Corrupt> {
+        self.decode(share).map(|(version, time, _)| (version, time))
+    }
+
+    /// The version, and the one that it has replaced if the key existed.
+    pub(super) fn change(self) -> Result<(Version, Option<Version>), Corrupt> {
+        let (new, _, rest) = self.decode(Arc::new)?;
+        let (replaced, _): (Option<(Version, Stamp)>, _) = binary::take(rest).ok_or(Corrupt)?;
+        Ok((new, replaced.map(|(old, stamp)| Version { stamp, ..old })))
+    }
+
+    fn decode(
+        self,
+        share: impl FnOnce(Author) -> Arc<Author>,
+    ) -> Result<(Version, ClusterTime, &'a [u8]), Corrupt> {
+        let ((version, author, time), rest): ((Version, Option<Author>, _), _) =
+            binary::take(self.encoded).ok_or(Corrupt)?;
+        let stamp = Stamp { time: self.mark.time, author: author.map(share) };
+        Ok((Version { stamp, ..version }, time, rest))
+    }
+}

@@ -1,0 +1,163 @@
+//! Reads the keys, the history and the tables of a checkpoint from its journal. Reads no value.
+
+use crate::blocks::Corrupt;
+use crate::files::{Directory, File, FileEntry, FileId, FileKind};
+use crate::id::Revision;
+use crate::store::Store;
+use crate::store::journal::files::{JournalFiles, Progress};
+use crate::store::journal::format::{ChangeFile, Record, Span, Table, read_list};
+use crate::store::journal::tables::{Row, Tables};
+use crate::store::journal::undo::Undo;
+use crate::store::version::Position;
+use crate::time::UnixTime;
+use crate::values;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What a checkpoint says about its files.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    values: values::Manifest,
+    base: FileEntry,
+    changes: Vec<(FileEntry, Span)>,
+    rows: Vec<FileEntry>,
+    progress: Progress,
+    /// Where the undo history begins, if there is one.
+    oldest: Option<(Revision, UnixTime)>,
+}
+
+/// Why a checkpoint was not loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LoadError {
+    /// The manifest contradicts itself or its snapshot.
+    Invalid,
+    /// This journal file is corrupt or cannot be read.
+    File(FileId),
+    /// The caller has asked to stop.
+    Interrupted,
+}
+
+impl Manifest {
+    /// Whether the files have every change that the store at `compacted` and `revision` needs.
+    fn is_valid(&self, compacted: Revision, revision: Revision) -> bool {
+        let Progress { base_revision, replayed_bytes, .. } = self.progress;
+        let oldest = self.oldest.map_or(compacted, |(oldest, _)| oldest);
+        let mut end = revision;
+        let is_unbroken = self.changes.iter().rev().all(|(_, span)| {
+            let last = std::mem::replace(&mut end, span.after);
+            span.last.position.revision == last && span.after < last
+        });
+        is_unbroken
+            && end <= base_revision.min(oldest).max(Revision(1))
+            && base_revision.max(oldest) <= compacted
+            && (self.progress.compacted, self.progress.revision) == (compacted, revision)
+            && replayed_bytes < u64::MAX / 2
+    }
+}
+
+impl Store {
+    /// What a local snapshot records about the files.
+    ///
+    /// # Panics
+    ///
+    /// If the store has changed since it has [written](Store::write_files) its files.
+    pub(crate) fn manifest(&self) -> Manifest {
+        let JournalFiles { base, changes, rows, progress, .. } = &*self.journal.files;
+        let base = base.as_ref().filter(|_| progress.revision == self.revision());
+        Manifest {
+            values: self.values.manifest(),
+            base: base.expect("the journal is written before its snapshot").entry,
+            changes: changes.iter().map(|changes| (changes.file.entry, changes.span)).collect(),
+            rows: rows.iter().map(|file| file.entry).collect(),
+            progress: *progress,
+            oldest: self.journal.undo.map(|undo| undo.oldest),
+        }
+    }
+
+    /// Fills a store that has only its revisions and settings from the files of `manifest`. Blocks.
+    /// Calls `proceed` before each block, and stops if that returns `false`.
+    pub(crate) fn load_files(
+        &mut self,
+        manifest: &Manifest,
+        directory: &dyn Directory,
+        proceed: &dyn Fn() -> bool,
+    ) -> Result<(), LoadError> {
+        if !manifest.is_valid(self.compact_revision(), self.revision())
+            || !self.values.open_files(&manifest.values, directory)
+        {
+            return Err(LoadError::Invalid);
+        }
+        let open = |entry: &FileEntry| File::open(FileKind::Journal, *entry, directory);
+        let changes = manifest.changes.iter();
+        let base = open(&manifest.base);
+        let mut files = JournalFiles {
+            base: Some(base.clone()),
+            changes: changes
+                .map(|(file, span)| ChangeFile { file: open(file), span: *span })
+                .collect(),
+            rows: manifest.rows.iter().map(open).collect(),
+            tables: Tables::default(),
+            progress: manifest.progress,
+        };
+
+        self.replay_file(&base, Position::default(), proceed)?;
+        let first = Position::after(files.progress.base_revision);
+        files
+            .replayed()
+            .iter()
+            .try_for_each(|changes| self.replay_file(&changes.file, first, proceed))?;
+        for file in [&base].into_iter().chain(&files.rows) {
+            let table = file.table::<Table>();
+            let applied =
+                table.and_then(|table| read_list(file, &table.rows, |row: Row| row.apply(self)));
+            applied.map_err(|Corrupt| LoadError::File(file.id()))?;
+        }
+        files.tables = Tables::of(self);
+
+        // The undo history's files are deleted without a checkpoint, and in any order.
+        let missing = files.changes.iter().rfind(|changes| changes.file.is_missing());
+        let unreadable = self.values.files().last_unreadable_death(self.compact_revision());
+        let lost = missing.map(ChangeFile::last).max(unreadable);
+        self.journal.files = Arc::new(files);
+        self.journal.undo = manifest.oldest.map(|oldest| Undo { retention: Duration::MAX, oldest });
+        self.raise_oldest(lost.unwrap_or_default());
+        self.drop_unneeded_files();
+        Ok(())
+    }
+
+    /// Restores the versions in `file` from position `first` on.
+    fn replay_file(
+        &mut self,
+        file: &File,
+        first: Position,
+        proceed: &dyn Fn() -> bool,
+    ) -> Result<(), LoadError> {
+        let corrupt = |Corrupt| LoadError::File(file.id());
+        let mut content = Vec::new();
+        let mut compressed = Vec::new();
+        let blocks = file.table::<Table>().map_err(corrupt)?.records;
+        for block in blocks.iter().filter(|block| block.last.position >= first) {
+            if !proceed() {
+                return Err(LoadError::Interrupted);
+            }
+            block.block.read(&*file.content, &mut content, &mut compressed).map_err(corrupt)?;
+            let records = Record::all_in(&content).map_err(corrupt)?;
+            for record in records.into_iter().filter(|record| record.mark.position >= first) {
+                self.restore_record(record).map_err(corrupt)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_record(&mut self, record: Record<'_>) -> Result<(), Corrupt> {
+        let (version, time) = record.version(|author| self.stamps.share(author))?;
+        if version.handle().is_some_and(|handle| !self.values.files().covers(handle)) {
+            return Err(Corrupt);
+        }
+        let lease = version.lease;
+        let (key, old_lease) = self.mvcc.replay(Arc::new(version), time).map_err(|()| Corrupt)?;
+        self.leases.move_key(&key, old_lease, lease);
+        Ok(())
+    }
+}
