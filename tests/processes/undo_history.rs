@@ -58,9 +58,9 @@ fn deleted_prefix_comes_back_after_two_compactions_and_a_crash_of_all_nodes() {
     ok(&cluster, "set ann/a 1");
     ok(&cluster, "set ann/b 2");
     ok(&cluster, "set private 3");
-    enable(&mut cluster);
     ok(&cluster, "delete ann/ --prefix");
     compact_into_journal(&cluster);
+    enable(&mut cluster);
     ok(&cluster, "delete private");
     compact(&cluster);
     restart(&mut cluster);
@@ -135,23 +135,29 @@ fn resynced_node_revives_nothing_from_the_log_of_the_others() {
 }
 
 #[test]
-fn older_copy_over_the_directory_invalidates_the_files_of_the_lost_future() {
+fn older_copy_of_the_directory_ignores_the_journal_of_the_lost_future() {
     let mut cluster = Cluster::start_with_size(1, 0);
-    let (files, copy) = (cluster.data_dir(1).join("."), cluster.dir().join("copy/."));
-    let copy_while_stopped = |cluster: &mut Cluster, from: &PathBuf, to: &PathBuf| {
-        cluster.terminate(1);
-        fs::create_dir_all(to.components().as_path()).unwrap();
-        assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
-        cluster.start_node(1);
-        cluster.wait_until_ready();
-    };
+    let directory = cluster.data_dir(1);
+    let copy = cluster.dir().join("copy");
     ok(&cluster, "set key first");
-    copy_while_stopped(&mut cluster, &files, &copy);
+    cluster.terminate(1);
+    assert!(Command::new("cp").arg("-a").args([&directory, &copy]).status().unwrap().success());
+    cluster.start_node(1);
+    cluster.wait_until_ready();
+
     ok(&cluster, "set key lost");
     compact_into_journal(&cluster);
-    copy_while_stopped(&mut cluster, &copy, &files);
+    cluster.terminate(1);
+    for file in journal(&cluster, 1) {
+        fs::copy(&file, copy.join(file.strip_prefix(&directory).unwrap())).unwrap();
+    }
+    fs::remove_dir_all(&directory).unwrap();
+    fs::rename(&copy, &directory).unwrap();
+    cluster.start_node(1);
+    cluster.wait_until_ready();
+
     ok(&cluster, "set key second");
-    ok(&cluster, "compact");
+    compact_into_journal(&cluster);
     let history = ok(&cluster, "history key --revision 1");
     assert!(history.contains("second") && !history.contains("lost"), "{history}");
 }

@@ -82,7 +82,10 @@ fn data_beyond_the_memory_survives_a_crash_a_backup_and_a_restore() {
     let restored =
         CommandOutput::run(&mut with_memory(restore.arg(cluster.data_dir(1)), MEMORY_KIB));
     assert_eq!(restored.code, 0, "{restored:?}");
-    start_with_memory(&mut cluster, 1, MEMORY_KIB);
+    // The undo history keeps the value files of what is deleted below.
+    let mut command = cluster.command(1);
+    command.args(["--undo-retention", "1s"]);
+    cluster.start_as(1, with_memory(&command, MEMORY_KIB));
     for number in (0..KEYS).step_by(31) {
         assert!(ok(&cluster, &format!("get {number}")).trim() == value(number), "key {number}");
     }
