@@ -197,7 +197,7 @@ impl Driver {
         }
         match settings {
             Some(settings) => {
-                self.replica.step(self.clock.now(), StorageInput::Undo(settings).into())
+                self.replica.step(self.clock.now(), StorageInput::Undo(settings).into());
             }
             None => self.writer.values.release_undo(Revision(u64::MAX)),
         }

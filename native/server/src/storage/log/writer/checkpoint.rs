@@ -204,7 +204,7 @@ fn prepare(
     let written = snapshot.store.write_files(&mut directory, free_bytes);
     written.map_err(|_| Failure::new(dir.path(), directory.take_failure()))?;
 
-    let files = snapshot.store.files().clone();
+    let files = snapshot.store.files();
     let meta = snapshot.meta.clone();
     let path = dir.snapshot(meta.last);
     let written = dir.write_temporary(&path, |file| {
