@@ -278,11 +278,19 @@ impl NodeOptions {
     }
 
     fn validate_ports(&self) -> Result<(), String> {
+        let is_alone = matches!(
+            &self.mode,
+            BootstrapMode::ByAddress(InitialCluster { addresses, .. }) if addresses.len() == 1
+        );
         for (number, Port { address, traffic, is_unix, .. }) in self.ports.iter().enumerate() {
             if !is_unix {
                 parse_listen_address(address)?;
-            } else if traffic.has_peers() {
-                return Err("peers cannot use a Unix socket; give a host and a port".to_owned());
+            } else if traffic.has_peers() && !is_alone {
+                return Err(
+                    "only a sole member can have a Unix socket for peers; give a host and \
+                            a port"
+                        .to_owned(),
+                );
             }
             let is_any = !is_unix && address.ends_with(":0");
             if !is_any && self.ports[..number].iter().any(|earlier| earlier.address == *address) {

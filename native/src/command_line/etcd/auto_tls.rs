@@ -8,7 +8,9 @@ use raft_kv_net::certificates::{self, CA, CertificatePaths, NODE, certificate_pa
 use raft_kv_net::tls::TlsError;
 use raft_kv_net::tls::issue::Authority;
 use raft_kv_server::data_dir;
-use std::path::PathBuf;
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 
 /// Nothing renews the certificate while the node runs.
 const DAYS: u32 = 3_650;
@@ -35,11 +37,28 @@ impl AutoCertificate {
     /// # Errors
     /// The directory cannot be written.
     pub fn create(&self) -> Result<(), ExitError> {
-        if !self.is_for_peers && certificate_path(&self.dir(), NODE).exists() {
-            return Ok(());
+        if self.is_for_peers || !certificate_path(&self.dir(), NODE).exists() {
+            data_dir::create_empty(&self.data_dir)?;
+            self.write().map_err(|error| ExitError::other(error.to_string()))?;
         }
-        data_dir::create_empty(&self.data_dir)?;
-        self.write().map_err(|error| ExitError::other(error.to_string()))
+        self.link_etcds_names().map_err(|error| {
+            let dir = self.dir();
+            ExitError::other(format!("cannot write to {} ({error}); check it", dir.display()))
+        })
+    }
+
+    /// Bitnami's scripts give the certificate to `etcdctl`, under the names that etcd uses.
+    fn link_etcds_names(&self) -> io::Result<()> {
+        let here = Path::new("");
+        let links = [("cert.pem", certificate_path(here, NODE)), ("key.pem", key_path(here, NODE))];
+        for (name, target) in links {
+            match symlink(target, self.dir().join(name)) {
+                // An earlier start has made the link, or etcd has left its own file.
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                linked => linked?,
+            }
+        }
+        Ok(())
     }
 
     fn dir(&self) -> PathBuf {

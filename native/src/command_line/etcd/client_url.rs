@@ -1,5 +1,5 @@
-//! The URLs that etcd listens on and tells its clients. Unlike a peer's URL, they may have port 0,
-//! or name a Unix socket.
+//! The URLs that etcd listens on and tells its clients. They may have port 0, or name a Unix
+//! socket.
 
 use raft_kv_net::address::parse_listen_address;
 use raft_kv_server::{Port, Traffic};

@@ -65,7 +65,7 @@ pub(super) static TABLE: &[Row] = &[
         flags: "listen-client-urls= listen-client-http-urls= listen-peer-urls= \
                 listen-metrics-urls= advertise-client-urls=",
         treatment: Applied,
-        note: "As in etcd, but peers cannot use Unix sockets",
+        note: "As in etcd, but only a sole member can have a Unix socket for peers",
     },
     Row {
         flags: "initial-cluster= initial-advertise-peer-urls= initial-cluster-state= \

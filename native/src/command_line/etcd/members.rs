@@ -6,6 +6,9 @@ use std::str::FromStr;
 /// The value of `--initial-cluster-token` that stands for none.
 pub(in crate::command_line) const DEFAULT_TOKEN: &str = "etcd-cluster";
 
+/// Stands for a Unix socket whose path does not look like `host:port`.
+const UNIX_ADDRESS: &str = "localhost:2380";
+
 /// The URL at which other members reach a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::command_line) struct PeerUrl(pub Url);
@@ -16,6 +19,11 @@ impl FromStr for PeerUrl {
     fn from_str(text: &str) -> Result<Self, String> {
         if text.contains(',') {
             return Err("a member has several peer URLs; keep one".to_owned());
+        }
+        // Only a sole member can have a Unix socket, so nothing ever dials this address.
+        if let Some((scheme @ ("unix" | "unixs"), path)) = text.split_once("://") {
+            let address = path.parse().map_or(UNIX_ADDRESS.to_owned(), |Address(address)| address);
+            return Ok(Self(Url { has_tls: scheme == "unixs", address }));
         }
         let mut url: Url = text.parse()?;
         // Containers with a single member often advertise a wildcard, which dials loopback.
@@ -43,6 +51,11 @@ impl FromStr for Members {
                 return Err(format!("member {name:?} has several peer URLs; keep one"));
             }
             members.0.push((name.to_owned(), url.parse()?));
+        }
+        if members.0.len() > 1 && (text.contains("=unix://") || text.contains("=unixs://")) {
+            return Err(
+                "only a sole member can have a Unix socket; give hosts and ports".to_owned()
+            );
         }
         members.0.sort_by(|(a, _), (b, _)| a.cmp(b));
         members.addresses().join(",").parse::<Addresses>().map(|_| members)
