@@ -11,6 +11,7 @@ use raft_kv_client::{Author, Client, ClientError, Error, Item, KeyRange, Stamp};
 use raft_kv_core::api::{ChangeQuery, KeyHistory, Moment, Read, StampedChange};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::{Filter, Selection, Step};
+use raft_kv_core::error::AuthError;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::TxnLimits;
 use raft_kv_core::time::UnixTime;
@@ -175,6 +176,18 @@ fn range(key: OsString, is_prefix: bool) -> KeyRange {
     if is_prefix { KeyRange::Prefix(bytes(key)) } else { KeyRange::Key(bytes(key)) }
 }
 
+/// Tells a user who may read only some keys how to select those. Other errors stay as they are.
+pub(super) fn advise_narrowing(error: CliError) -> CliError {
+    let CliError::Request(
+        denial @ ClientError::Api(Error::Auth { reason: AuthError::PermissionDenied }),
+    ) = &error
+    else {
+        return error;
+    };
+    let message = "you may not read all of these keys; narrow them with --match 'PREFIX*'";
+    CliError::reworded(denial, message.to_owned())
+}
+
 pub(super) async fn history(
     args: HistoryArgs,
     client: &Client,
@@ -210,7 +223,7 @@ pub(super) async fn history(
     if let Some(key) = key.filter(|_| !past.args.is_foreign()) {
         query.until = Some(read_versions(&mut past, key, &mut versions).await?);
     }
-    let gaps = list.read(&mut past, query).await?;
+    let gaps = list.read(&mut past, query).await.map_err(advise_narrowing)?;
     past.progress.erase();
     for (item, stamp) in versions.into_iter().rev() {
         let previous = previous.replace(item.clone());

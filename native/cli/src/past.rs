@@ -212,8 +212,8 @@ impl<'a> Past<'a> {
     pub(super) fn advice(&self) -> String {
         match (&self.archive, &self.obstacle) {
             (Some((url, ..)), _) => format!(
-                "the archive lacks what precedes it too; raft-kv inspect {url} lists the \
-                 timelines, such as those from before a restore, and --timeline selects one"
+                "this cluster's timeline in the archive reaches no further; for the changes before \
+                 a restore, add --timeline with a name from raft-kv inspect {url}"
             ),
             (_, Some(obstacle)) => format!("the nodes' archive may have more, but {obstacle}"),
             _ => "the nodes that respond have compacted the rest, so give an archive as --from URL"

@@ -4,7 +4,7 @@ mod execution;
 mod file;
 
 use super::error::CliError;
-use super::history::{FilterArgs, StateArgs, key_as_json, last_change};
+use super::history::{FilterArgs, StateArgs, advise_narrowing, key_as_json, last_change};
 use super::output::{Output, count_keys, escape, warn};
 use super::past::{Past, SourceArgs, respond};
 use super::shared::{EXIT_IDENTITY, EXIT_OTHER};
@@ -17,7 +17,6 @@ use raft_kv_core::api::{Moment, Range, Read};
 use raft_kv_core::client::Pages;
 use raft_kv_core::client::plan::{Action, Goal, Header, Journal, Selection, Skip, Step};
 use raft_kv_core::config::Limits;
-use raft_kv_core::error::AuthError;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::request::Status;
 use raft_kv_core::time::UnixTime;
@@ -146,15 +145,8 @@ pub(super) async fn undo(args: UndoArgs, client: &Client, output: &Output) -> Re
         let selection = Selection::new(Goal::Undo { first, last }, keys);
         Ok(Selection { filter, overwrites: overwrite, ..selection })
     };
-    match run.plan(&command, source, select).await {
-        Err(CliError::Request(
-            denial @ ClientError::Api(Error::Auth { reason: AuthError::PermissionDenied }),
-        )) => {
-            let message = "you may not read all of these keys; narrow them with --match 'PREFIX*'";
-            Err(CliError::reworded(&denial, message.to_owned()))
-        }
-        plan => run.finish(plan?.ok_or_else(nothing_matches)?).await,
-    }
+    let plan = run.plan(&command, source, select).await.map_err(advise_narrowing)?;
+    run.finish(plan.ok_or_else(nothing_matches)?).await
 }
 
 pub(super) async fn revert(
