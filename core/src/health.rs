@@ -7,6 +7,7 @@
 mod availability;
 mod checks;
 mod observer;
+mod recovery;
 mod state;
 
 pub use observer::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
@@ -73,7 +74,9 @@ impl Health {
             return None;
         }
         let quorum = availability::quorum(state);
-        let mut checks = vec![("quorum", quorum.clone()), ("nodes", availability::nodes(state))];
+        // If there are two clusters, the other checks describe only one of them.
+        let mut checks = Vec::from_iter(recovery::two_clusters(state).map(|two| ("clusters", two)));
+        checks.extend([("quorum", quorum.clone()), ("nodes", availability::nodes(state))]);
         checks.extend(checks::run(state, now));
 
         let all = checks.iter().map(|(_, finding)| finding);
@@ -99,6 +102,15 @@ impl Health {
             sentences.push(format!("The cluster {}.", availability::tolerance(state)));
         }
         Some(Self { level, title: title.to_owned(), detail: sentences.join(" "), checks })
+    }
+
+    /// The verdict if the addresses that an observer was given lead to these `clusters`.
+    pub fn of_two_clusters(clusters: &str) -> Self {
+        let found = format!("the addresses lead to more than one cluster: {clusters}");
+        let finding = recovery::competing(Level::Critical, found);
+        let title = finding.title.clone();
+        let detail = finding.sentence();
+        Self { level: finding.level, title, detail, checks: vec![("clusters", finding)] }
     }
 
     /// A verdict about the observer's connection rather than the cluster.

@@ -93,9 +93,10 @@ impl ClusterId {
     }
 
     /// The ID of a cluster with the same addresses that was restored from the backup that `seed`
-    /// identifies. It differs in the lower 32 bits.
+    /// identifies. The seed replaces the lower 32 bits, so any cluster with these addresses gives
+    /// the same result.
     pub fn restored(self, seed: u32) -> Self {
-        Self(self.0 ^ u64::from(seed.max(1)))
+        Self(self.0 >> 32 << 32 | u64::from(seed))
     }
 
     /// Whether both clusters were bootstrapped or restored with the same list of addresses.

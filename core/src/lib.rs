@@ -86,7 +86,8 @@
 //!     [`needs_resync`](replica::Replica::needs_resync).
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
-//! `send` into frames, and frames into inputs.
+//! `send` into frames, and frames into inputs. A driver whose cluster can be restored also runs a
+//! [`Fence`](fencing::Fence), which stops the members of the cluster that was replaced.
 //!
 //! The core, not the driver, ensures that no message promises more than is on disk. A message is
 //! released only after its term and the vote cast in that term are durable, and an acknowledgement
@@ -106,6 +107,7 @@ pub mod collections;
 pub mod config;
 pub mod error;
 pub mod fair;
+pub mod fencing;
 pub mod files;
 pub mod health;
 pub mod id;

@@ -20,7 +20,9 @@ use crate::archive::{Lineage, Point};
 use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
+use crate::fencing::Announcement;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
+use crate::raft::Member;
 use crate::request::{Request, Response};
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::node_history::{Cursor, NodeHistory};
@@ -160,20 +162,26 @@ pub enum Frame {
     /// The response to [`Frame::PermitBootstrap`], with the reason if another initial member is
     /// silent or has data. The node may restart before it can send this.
     BootstrapPermitted(Result<(), String>),
-    /// A step of `raft-cli restore`, at an empty initial member that waits for a cluster. It needs
-    /// the client certificate of `root`.
+    /// A step of `raft-cli restore`, at an empty node that waits for a cluster. It needs the client
+    /// certificate of `root`.
     Restore(RestoreStep),
-    /// The response to [`Frame::Restore`], with the reason if the node declines. After an order,
+    /// The response to [`Frame::Restore`], with the reason if the node declines. After a commit,
     /// the node may restart before it can send this.
-    RestoreAccepted(Result<(), String>),
+    RestoreAccepted(Result<(), RestoreRefusal>),
     /// Does as [`Frame::PermitBootstrap`], which a node that knows an archive refuses.
     PermitEmptyBootstrap,
+    /// Opens a connection between peers in place of a hello. The response is the other side's
+    /// announcement, and ends the connection. See [`fencing`](crate::fencing).
+    Announce(Box<Announcement>),
 }
 
-/// A step of a restore over the network.
+/// A step of a restore over the network. The client takes each step at all nodes before it begins
+/// the next, as in a two-phase commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestoreStep {
+    /// Asks whether the node would follow this plan. It changes nothing.
+    Check(Box<RestorePlan>),
     /// The next piece of a backup file.
     Upload {
         /// Its position in the file, in bytes. 0 begins a new file.
@@ -181,8 +189,28 @@ pub enum RestoreStep {
         /// Its content.
         data: Bytes,
     },
-    /// Makes the node restore that file.
-    Order(RestoreOrder),
+    /// Repeats the check, and has the node keep the order.
+    Prepare(Box<RestoreOrder>),
+    /// Makes the node execute the order that it keeps for this cluster. A member of that cluster
+    /// that dials the node has the same effect, since it shows that the client has decided.
+    Commit(ClusterId),
+}
+
+/// The cluster that a restore creates. It is the same for all nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestorePlan {
+    /// Its ID.
+    pub cluster: ClusterId,
+    /// Its members, with unknown incarnations.
+    pub members: Vec<Member>,
+    /// What to add to the revision.
+    pub bump: u64,
+    /// The cluster that the backup was made from, or 0 if that is not known.
+    pub source: ClusterId,
+    /// The addresses of that cluster's members at the time.
+    pub source_members: Vec<String>,
+    /// The addresses of the initial members that the operator has given up.
+    pub abandoned: Vec<String>,
 }
 
 /// How to restore an uploaded file.
@@ -190,10 +218,20 @@ pub enum RestoreStep {
 pub struct RestoreOrder {
     /// The SHA-256 at the end of the file.
     pub checksum: Bytes,
-    /// The argument of [`ClusterId::restored`], which is the same for all nodes.
-    pub seed: u32,
-    /// What to add to the revision.
-    pub bump: u64,
+    /// The cluster to create from it.
+    pub plan: RestorePlan,
+}
+
+/// Why a node declines a step of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreRefusal {
+    /// The obstacle may pass by itself. The text is a clause that describes it.
+    NotYet(String),
+    /// These nodes, given by ID and address, have data that the restore would discard.
+    HasData(Vec<(NodeId, String)>),
+    /// The plan cannot work. The text says why, and what to do.
+    Impossible(String),
 }
 
 /// What a client logs in with.

@@ -12,6 +12,7 @@ use raft_kv_core::api::{
 use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
 use raft_kv_core::error::{AlarmKind, AuthError, ConfChangeError, Error, Limit};
 use raft_kv_core::fair::Flow;
+use raft_kv_core::fencing::{Announcement, Sighting, Succession};
 use raft_kv_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
@@ -36,8 +37,8 @@ use raft_kv_core::telemetry::node_history::{
 use raft_kv_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
 use raft_kv_core::wire::{
-    Credentials, Frame, Hello, Lane, Packet, Part, PeerId, Prefix, RestoreOrder, RestoreStep,
-    VERSION, Welcome,
+    Credentials, Frame, Hello, Lane, Packet, Part, PeerId, Prefix, RestoreOrder, RestorePlan,
+    RestoreRefusal, RestoreStep, VERSION, Welcome,
 };
 
 const ALARM: api::Alarm = api::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
@@ -109,12 +110,53 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.push(("bootstrap permitted".to_owned(), Frame::BootstrapPermitted(Ok(()))));
     let upload = RestoreStep::Upload { offset: 512, data: "piece".into() };
     frames.push(("restore upload".to_owned(), Frame::Restore(upload)));
-    let order = RestoreStep::Order(RestoreOrder { checksum: "sum".into(), seed: 7, bump: 9 });
-    frames.push(("restore order".to_owned(), Frame::Restore(order)));
     frames.push(("restore accepted".to_owned(), Frame::RestoreAccepted(Ok(()))));
     frames.push(("permit empty bootstrap".to_owned(), Frame::PermitEmptyBootstrap));
+    frames.extend(recovery_frames());
     frames.extend(auth_frames());
     frames
+}
+
+fn recovery_frames() -> Vec<(String, Frame)> {
+    let addresses = |host: &str| vec![format!("{host}:8001")];
+    let plan = RestorePlan {
+        cluster: ClusterId(7),
+        members: vec![Member::new(NodeId(1), "db1:8001")],
+        bump: 9,
+        source: ClusterId(6),
+        source_members: addresses("db2"),
+        abandoned: addresses("db3"),
+    };
+    let order = RestoreOrder { checksum: "sum".into(), plan: plan.clone() };
+    let succession = Succession {
+        restored_at: POINT.time,
+        source: Lineage { cluster: Incarnation(3), first_cluster: Incarnation(2) },
+        addresses: addresses("db1"),
+        predecessors: vec![ClusterId(6)],
+        former_addresses: addresses("db2"),
+    };
+    let announcement = Announcement {
+        cluster: ClusterId(7),
+        incarnation: Incarnation(4),
+        node: NodeId(1),
+        address: "db1:8001".to_owned(),
+        has_data: true,
+        has_leader: true,
+        members: addresses("db1"),
+        succession: Some(succession),
+    };
+    let refused = |refusal| Frame::RestoreAccepted(Err(refusal));
+    let survivors = vec![(NodeId(4), "db4:8001".to_owned())];
+    let frames = [
+        ("restore check", Frame::Restore(RestoreStep::Check(plan.into()))),
+        ("restore prepare", Frame::Restore(RestoreStep::Prepare(order.into()))),
+        ("restore commit", Frame::Restore(RestoreStep::Commit(ClusterId(7)))),
+        ("restore not yet", refused(RestoreRefusal::NotYet("silent".to_owned()))),
+        ("restore has data", refused(RestoreRefusal::HasData(survivors))),
+        ("restore impossible", refused(RestoreRefusal::Impossible("left out".to_owned()))),
+        ("announce", Frame::Announce(announcement.into())),
+    ];
+    frames.map(|(name, frame)| (name.to_owned(), frame)).into()
 }
 
 fn auth_frames() -> Vec<(String, Frame)> {
@@ -847,6 +889,7 @@ fn diagnostics() -> Diagnostics {
         history_retention_ms: Some(60_000),
         history_retention_bytes: None,
         slow_request_ms: 500,
+        address: "db1:8001".to_owned(),
     };
     let name = "node".to_owned();
     Diagnostics {
@@ -866,6 +909,13 @@ fn diagnostics() -> Diagnostics {
             fsync: Some(Latency { count: 9, p50_us: 512, p99_us: 2_048 }),
             failovers: vec![Term(4)],
         },
+        sightings: vec![Sighting {
+            node: NodeId(4),
+            address: "db4:8001".to_owned(),
+            cluster: ClusterId(6),
+            has_leader: false,
+        }],
+        has_quarantined_data: true,
     }
 }
 

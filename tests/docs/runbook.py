@@ -40,7 +40,7 @@ def systemctl(verb, host, unit="raft-kv"):
     program = {"raft-kv": "raft-kv --config /etc/raft-kv/raft-kv.toml",
                "raft-kv-archiver": "raft-cli --timeout 50 backup --follow s3://backups/db"}[unit]
     assert verb in ("start", "stop", "restart", "enable --now", "disable --now"), verb
-    if verb in ("stop", "restart", "disable --now"):
+    if verb in ("restart", "disable --now") or verb == "stop" and (host, unit) in services:
         services[host, unit].terminate()
         assert services[host, unit].wait(transcript.WAIT_SECONDS) == 0, f"{unit} failed on {host}"
         del services[host, unit]
@@ -89,6 +89,11 @@ def run(heading, count=1, on_each=None):
         print(f"ok {block.commands[0].place}", flush=True)
 
 
+def again(heading):
+    """Lets `run` take the blocks of a section once more."""
+    pending.extend(block for block in PAGE if block.heading == heading and block.commands)
+
+
 def do(text, *shown, host=None):
     check(Command("runbook.py", host, text, shown))
 
@@ -118,6 +123,25 @@ def nothing_is_lost():
     do("raft-cli get app/color", "blue")
 
 
+def lose_quorum():
+    destroy(*members[1:])
+    run("Lost quorum", 3)
+    for host in members[1:]:
+        do(f"cp db1/lib/rescue.backup {host}/lib")
+    run("Lost quorum")
+    do("rm */lib/rescue.backup")
+    nothing_is_lost()
+
+
+def lose_all_disks():
+    destroy(*members)
+    for host in members:
+        systemctl("start", host)
+        do(f"curl -fs --cacert certs/ca.crt https://{host}:8001/livez # repeat")
+    run("All disks are lost", 2)
+    nothing_is_lost()
+
+
 def rehearse():
     run("Create a cluster")
     for host in members:
@@ -144,18 +168,11 @@ def rehearse():
     run("Undo a wrong change")
     run("The quota")
 
-    destroy(*members)
-    do("systemctl start raft-kv", host="each")
-    run("All disks are lost")
-    nothing_is_lost()
+    lose_all_disks()
     run("Go back to an earlier state")
     nothing_is_lost()
 
-    destroy("db2", "db3")
-    run("Lost quorum", 3)
-    do("cp db1/lib/rescue.backup db2/lib && cp db1/lib/rescue.backup db3/lib")
-    run("Lost quorum")
-    nothing_is_lost()
+    lose_quorum()
 
     do("cp certs/ca.crt . && cp certs/client.root.crt etcd.crt")
     do("cp certs/client.root.key etcd.key")
@@ -176,6 +193,13 @@ def rehearse():
     run("Add or remove a node")
     ready("db5", *members)
     run("Add or remove a node")
+
+    # Both recoveries also work with the settings that the replacement has left.
+    do("rm -r archive && raft-cli backup s3://backups/db")
+    again("All disks are lost")
+    lose_all_disks()
+    again("Lost quorum")
+    lose_quorum()
 
     run("Renew certificates")
     run("Replace the CA")

@@ -248,6 +248,25 @@ fn peers_with_automatic_tls_find_themselves_in_a_list_of_names() {
         .cluster
         .diagnostics(1)
         .wait_for("the warning", |it| it.contains("authenticates nobody"));
+    // Bitnami's scripts wait for etcd's line, and read the files under etcd's names.
+    let is_etcds_line = |line: &str| line.contains("established TCP streaming connection with");
+    members.cluster.diagnostics(1).wait_for("etcd's line", is_etcds_line);
+    for name in ["cert.pem", "key.pem"] {
+        let file = members.cluster.data_dir(1).join("fixtures/peer").join(name);
+        assert!(fs::read_to_string(file).unwrap().starts_with("-----BEGIN"));
+    }
+}
+
+/// kOps restores a backup in such a member.
+#[test]
+fn sole_member_can_have_a_unix_socket_for_peers() {
+    let mut members = Members::prepare(1);
+    let url = format!("unix://{}", members.cluster.dir().join("peer.sock").display());
+    let mut command = members.command(1, &[1], "new");
+    command.args(["--listen-peer-urls", &url, "--initial-advertise-peer-urls", &url]);
+    command.arg(format!("--initial-cluster=m1={url}"));
+    members.cluster.start_as(1, command);
+    members.wait_until_ready();
 }
 
 /// Scripts add their users right after they have started etcd.

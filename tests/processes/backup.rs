@@ -335,7 +335,7 @@ fn straggler_from_an_earlier_restore_of_the_same_file_does_not_stop_the_majority
     cluster.wait_until_ready();
     parse(&cli(&cluster, &["set", "first", "1"]));
     wait_for_items(&cluster, 3, &items(&cluster));
-    // The straggler runs before, while and after the others form their cluster.
+    // The straggler runs before and while the others form their cluster.
     (1..=3).for_each(|id| cluster.kill(id));
     cluster.start_node(3);
     for id in [1, 2] {
@@ -347,9 +347,8 @@ fn straggler_from_an_earlier_restore_of_the_same_file_does_not_stop_the_majority
         cluster.cli([&["--cluster", &majority], arguments].concat()).code
     };
     assert_eq!(at_majority(&cluster, &["set", "second", "1"]), 0);
-    cluster.kill(3);
-    cluster.start_node(3);
-    cluster.diagnostics(3).wait_for("the refusal", |line| line.contains("another cluster"));
+    let (code, _, diagnostics) = cluster.wait_for_exit(3);
+    assert!(code == 9 && diagnostics.concat().contains("was replaced by"), "{diagnostics:?}");
     assert_eq!(at_majority(&cluster, &["set", "third", "1"]), 0);
     assert_eq!(at_majority(&cluster, &["get", "first"]), 3);
 }

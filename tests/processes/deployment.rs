@@ -12,11 +12,11 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
 /// The notifications that a node sends to systemd.
-struct Notifications(Receiver<String>);
+pub(crate) struct Notifications(Receiver<String>);
 
 impl Notifications {
-    /// Starts node `id` with a notification socket and a watchdog.
-    fn start_node(cluster: &mut Cluster, id: u64) -> Self {
+    /// Starts `command` as node `id`, with a notification socket and a watchdog.
+    pub(crate) fn start_as(cluster: &mut Cluster, id: u64, mut command: Command) -> Self {
         let path = cluster.dir().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
         let (sender, receiver) = channel();
@@ -28,14 +28,13 @@ impl Notifications {
             {
             }
         });
-        let mut command = cluster.command(id);
         command.env("NOTIFY_SOCKET", path).env("WATCHDOG_USEC", "1000000");
         cluster.start_as(id, command);
         Self(receiver)
     }
 
     /// Returns the notifications up to and including the next one that contains `wanted`.
-    fn until(&self, wanted: &str) -> String {
+    pub(crate) fn until(&self, wanted: &str) -> String {
         let (deadline, mut text) = (Instant::now() + WAIT_TIMEOUT, String::new());
         while !text.contains(wanted) {
             let next = self.0.recv_timeout(deadline.saturating_duration_since(Instant::now()));
@@ -73,7 +72,8 @@ fn node_runs_from_a_file_and_the_environment() {
 fn first_node_completes_its_start_without_a_quorum_and_reports_when_it_is_ready() {
     let mut cluster = Cluster::prepare();
     cluster.add_flags(["--election-timeout", "150"]);
-    let systemd = Notifications::start_node(&mut cluster, 1);
+    let command = cluster.command(1);
+    let systemd = Notifications::start_as(&mut cluster, 1, command);
     let start = systemd.until("READY=1");
     assert!(start.contains("STATUS=not ready: no leader"), "{start}");
     assert!(!start.contains("STATUS=ready"), "{start}");
@@ -203,7 +203,7 @@ fn empty_nodes_advise_their_archive_and_one_command_restores_them() {
 
     parse(&cli(&cluster, &["set", "later", "1"]));
     assert_eq!(parse(&cli(&cluster, &["restore", &url]))["restored"], false);
-    assert_fails(&cli(&cluster, &["restore", &url, "--bump-revision=5"]), 9, "has data");
+    assert_fails(&cli(&cluster, &["restore", &url, "--bump-revision=5"]), 9, "have data");
     assert_eq!(cluster.cli(["get", "later"]).stdout, "1\n");
 }
 
@@ -214,13 +214,14 @@ fn restore_that_has_reached_only_one_node_is_finished_by_a_second_run() {
     cluster.kill(1);
     parse(&restore_from(&cluster, 1, &[&url, "--replace"]));
     cluster.start_node(1);
+    cluster.lines(1).wait_for("the start", |line| line.contains("Waiting"));
     // The nodes themselves refuse another state, even if the client does not see node 1.
     let others = cluster.addresses()[1..].join(",");
     let mut other = cli_command();
     other.envs(cluster.environment()).args(["--cluster", &others, "--timeout=50"]);
-    let other = Node::spawn(other.args(["restore", &url, "--bump-revision=5"]));
-    other.diagnostics.wait_for("the refusal", |line| line.contains("has data"));
-    drop(other);
+    let refused = CommandOutput::run(other.args(["restore", &url, "--bump-revision=5"]));
+    let survivor = format!("node 1 at {} has data", cluster.address(1));
+    assert!(refused.code == 9 && refused.stderr.contains(&survivor), "{refused:?}");
 
     assert_eq!(parse(&cli(&cluster, &["restore", &url]))["restored"], true);
     assert_eq!(items(&cluster), expected);

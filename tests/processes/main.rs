@@ -36,6 +36,7 @@ mod one_port;
 mod operator;
 mod raised_limits;
 mod readme;
+mod recovery;
 mod retries;
 mod runbook;
 mod slow_links;

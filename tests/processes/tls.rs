@@ -8,7 +8,10 @@ use crate::load::block_on;
 use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_client::CertificatePaths;
 use raft_kv_core::api::CLUSTER_VERSION_MAX;
+use raft_kv_core::archive::Lineage;
+use raft_kv_core::fencing::{Announcement, Succession};
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId};
+use raft_kv_core::time::UnixTime;
 use raft_kv_core::wire::{Frame, Hello, PeerId, VERSION};
 use raft_kv_etcd_api::etcdserverpb as pb;
 use raft_kv_etcd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -285,6 +288,61 @@ fn only_a_peer_can_make_an_empty_node_join_a_restored_cluster() {
     let current = || block_on(raft_kv_client::welcome(cluster.address(1), &options, WAIT_TIMEOUT));
     wait_until("the node has joined", || current().is_ok_and(|it| it.cluster != own));
     assert_eq!(current().unwrap().cluster, restored);
+}
+
+/// Tells the sole node that a cluster with a node at `host` has replaced it. Returns whether the
+/// node has responded, and then closed the connection.
+fn announce_replacement(cluster: &Cluster, tls: &Connector, host: &str) -> bool {
+    let own = ClusterId::of(cluster.addresses());
+    let succession = Succession {
+        restored_at: UnixTime(1),
+        source: Lineage::default(),
+        addresses: cluster.addresses().to_vec(),
+        predecessors: vec![own],
+        former_addresses: Vec::new(),
+    };
+    let announcement = Announcement {
+        cluster: own.restored(1),
+        incarnation: Incarnation(1),
+        node: NodeId(2),
+        address: format!("{host}:1"),
+        has_data: true,
+        has_leader: true,
+        members: vec![format!("{host}:1")],
+        succession: Some(succession),
+    };
+    block_on(async {
+        let address = cluster.address(1);
+        let stream = connect(address, Some(tls)).await;
+        let upgraded = client_async(format!("ws://{address}{PEER_PATH}"), stream).await;
+        let Ok((mut socket, _)) = upgraded else { return false };
+        let frame = Frame::Announce(Box::new(announcement));
+        socket.send(Message::Binary(frame.encode().into())).await.unwrap();
+        let response = socket.next().await;
+        // The node closes the connection once it has judged the announcement.
+        socket.next().await;
+        response.is_some_and(|message| message.is_ok())
+    })
+}
+
+#[test]
+fn only_a_peer_can_stop_a_node_as_replaced() {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.use_tls();
+    cluster.start_node(1);
+    cluster.wait_until_ready();
+    let ca = authority(&cluster);
+    let server = ca.sign(foreign("app.example", &[ServerAuth, ClientAuth])).unwrap();
+    let server = presenting(&cluster, Some(&server));
+    assert!(!announce_replacement(&cluster, &as_root(&cluster), "localhost"));
+    assert!(announce_replacement(&cluster, &server, "localhost"));
+    assert!(announce_replacement(&cluster, &server, "app.example"));
+    ok(&cluster, &["set", "key", "value"]);
+
+    let node = ca.node(&["db9".to_owned()], 1).unwrap();
+    announce_replacement(&cluster, &presenting(&cluster, Some(&node)), "db9");
+    let (code, _, diagnostics) = cluster.wait_for_exit(1);
+    assert!(code == 9 && diagnostics.concat().contains("node 2 at db9:1"), "{diagnostics:?}");
 }
 
 #[test]

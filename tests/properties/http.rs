@@ -6,6 +6,7 @@ use crate::samples;
 use crate::tape::Tape;
 use raft_kv_core::config::{Config, Limits, Timing};
 use raft_kv_core::fair::Flow;
+use raft_kv_core::fencing::{Fence, Local};
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_kv_core::raft::Member;
 use raft_kv_core::replica::Input;
@@ -197,6 +198,12 @@ fn run(started: &mpsc::Sender<u16>) {
             segment: 0,
             origin: Origin::Bootstrapped(vec![ADDRESS.to_owned()]),
         };
+        let local = Local {
+            cluster: identity.cluster,
+            node: identity.node,
+            address: ADDRESS.to_owned(),
+            is_bootstrapped: true,
+        };
         let settings = Settings {
             disk_bytes: 1 << 30,
             options: NodeOptions::initial_member(1, &[ADDRESS], "unused"),
@@ -207,6 +214,9 @@ fn run(started: &mpsc::Sender<u16>) {
             startup_members: Vec::new(),
             startup_addresses: vec![ADDRESS.to_owned()],
             awaits_init: false,
+            has_quarantined_data: false,
+            runs_as_etcd: false,
+            fence: Fence::new(local, None),
         };
         let (metrics, capacity) = (Metrics::new(Default::default()), Default::default());
         let api =

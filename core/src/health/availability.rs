@@ -1,27 +1,15 @@
 //! The checks of whether the cluster can commit, and of which members keep it from that.
 
 use super::state::{ClusterState, Fault, Member, Tally};
-use super::{Finding, Level, list_nodes, worst};
+use super::{Finding, Level, list_nodes, recovery, worst};
 use crate::raft::NotReady;
 
 /// Whether the cluster can commit, and how many more voters it can lose.
 pub(super) fn quorum(state: &ClusterState) -> Finding {
     if state.members.is_empty() {
-        let (source, flag) = state.archive.map_or(("BACKUP", ""), |url| (url, " --empty"));
-        let source = source.escape_debug();
-        return Level::Critical.because(
-            "No cluster",
-            "no node that responds is a member of a cluster",
-            &format!(
-                "if all nodes have lost their data, restore it with raft-cli restore {source} \
-                 (without TLS, stop each node and run raft-kv restore {source} --replace), and \
-                 keep any corrupt-* files in their directories; otherwise add the node to its \
-                 cluster with raft-cli member add, or create a new, empty cluster with raft-kv \
-                 init{flag}"
-            ),
-        );
+        return recovery::no_cluster(state);
     }
-    let working = state.tally(|member| !member.fault.is_some_and(Fault::is_loss));
+    let working = working_voters(state);
     if working.spare().is_none() && state.are_losses_certain {
         return no_quorum(state, working);
     }
@@ -65,6 +53,8 @@ fn no_quorum(state: &ClusterState, Tally { counted, voters }: Tally) -> Finding 
     if has(Fault::Unreachable) || has(Fault::NoData) {
         advice.push("if their data is gone, see \"Lost quorum\" in docs/operations.md");
     }
+    let salvage = recovery::salvage_advice(state);
+    advice.extend(salvage.as_deref());
     let verb = if counted == 1 { "works" } else { "work" };
     // A minority cannot tell a partition from an outage.
     let reporting = list_nodes(state.statuses().map(|status| status.node));
@@ -97,6 +87,10 @@ fn margin(state: &ClusterState) -> Finding {
     let level = if ready.spare() > Some(0) { Level::Warn } else { Level::Fail };
     let advice = "bring the others back, or replace them with raft-cli member replace";
     level.because(&format!("Degraded: {tolerance}"), found, advice)
+}
+
+fn working_voters(state: &ClusterState) -> Tally {
+    state.tally(|member| !member.fault.is_some_and(Fault::is_loss))
 }
 
 fn ready_voters(state: &ClusterState) -> Tally {
@@ -159,7 +153,11 @@ fn fault(state: &ClusterState, fault: Fault) -> Option<Finding> {
         Fault::NoData => finding(
             Level::Warn,
             "running without this cluster's data, and cannot vote",
-            "wait until a leader has resynced the data directory",
+            if working_voters(state).spare().is_some() {
+                "wait until a leader has resynced the data directory"
+            } else {
+                "no leader can resync the data directory until there is a quorum again"
+            },
         ),
         Fault::Foreign => finding(
             Level::Fail,

@@ -1,6 +1,7 @@
 use super::*;
 use crate::api::{BackupRecord, Backups};
-use crate::id::{Incarnation, Index, Term};
+use crate::fencing::Sighting;
+use crate::id::{ClusterId, Incarnation, Index, Term};
 use crate::raft::{Configuration, DiskHealth, Member, NotReady, RoleName};
 use crate::request::{FollowerStatus, Status, StoreStatus};
 use crate::telemetry::bundle::{
@@ -274,4 +275,41 @@ fn leader_that_is_slow_for_all_followers_is_named_with_one_remedy() {
     let (Health { title, detail, .. }, _) = judge(&nodes);
     assert_eq!(title, "Node 1 responds slowly");
     assert_eq!(["transfer", "--election-timeout"].map(|it| detail.matches(it).count()), [1, 1]);
+}
+
+fn sighting_of_node_4() -> Sighting {
+    Sighting {
+        node: NodeId(4),
+        address: "db4:1".to_owned(),
+        cluster: ClusterId(1),
+        has_leader: true,
+    }
+}
+
+#[test]
+fn second_cluster_is_reported_first() {
+    let mut nodes = cluster(3);
+    nodes[1].diagnostics.as_mut().unwrap().sightings.push(sighting_of_node_4());
+    let (health, _) = judge(&nodes);
+    assert_eq!(health.title, "Two clusters");
+    assert_eq!(health.checks[0].0, "clusters");
+    assert!(health.detail.contains("node 4 at db4:1"), "{health:?}");
+}
+
+#[test]
+fn empty_nodes_name_other_copies_of_the_data_before_a_restore() {
+    let advice = |change: fn(&mut Diagnostics)| {
+        let mut nodes = cluster(1);
+        let status = nodes[0].status.as_mut().unwrap();
+        status.configuration = Configuration::default();
+        status.leader = None;
+        status.last_index = Index(0);
+        change(nodes[0].diagnostics.as_mut().unwrap());
+        judge(&nodes).0.checks[0].1.sentence()
+    };
+    let survivor = advice(|diagnostics| diagnostics.sightings.push(sighting_of_node_4()));
+    assert!(survivor.contains("node 4 at db4:1") && !survivor.contains("raft-cli restore"));
+    let corrupt = advice(|diagnostics| diagnostics.has_quarantined_data = true);
+    assert!(corrupt.find("--salvage").unwrap() < corrupt.find("raft-cli restore").unwrap());
+    assert!(!advice(|_| {}).contains("--salvage"));
 }

@@ -1,6 +1,7 @@
 //! What a node tells about its own setup, and the file that `raft-cli bundle` writes. Neither
 //! contains keys, values, user names or secrets.
 
+use crate::fencing::Sighting;
 use crate::id::NodeId;
 use crate::request::Status;
 use crate::telemetry::node_history::{NodeHistory, Recent};
@@ -87,6 +88,13 @@ pub struct Diagnostics {
     pub failed_requests: u64,
     /// What its history says about the last minutes.
     pub recent: Recent,
+    /// The nodes of a competing cluster that it has met in the last seconds. An empty node lists
+    /// all nodes that have data and expect it to be a member.
+    #[serde(default)]
+    pub sightings: Vec<Sighting>,
+    /// Whether its data directory has `corrupt-*` files with a log or a snapshot.
+    #[serde(default)]
+    pub has_quarantined_data: bool,
 }
 
 /// The settings with which a node was started, with defaults filled in.
@@ -128,6 +136,9 @@ pub struct NodeSettings {
     pub history_retention_bytes: Option<u64>,
     /// `--slow-request`; 0 if slow requests are not logged.
     pub slow_request_ms: u64,
+    /// The address at which its peers reach it.
+    #[serde(default)]
+    pub address: String,
 }
 
 /// When one of a node's certificates expires.

@@ -40,5 +40,5 @@ pub use error::{BackupError, ErrorKind, advice_for_older_version};
 pub use etcd_directory::{EtcdDirectory, EtcdMember};
 pub use format::{Checksum, Chunk, Chunks, Format};
 pub use progress::{Progress, Size};
-pub use restore::REVISION_BUMP;
+pub use restore::{NewCluster, REVISION_BUMP, numbered_members};
 pub use scratch::Scratch;

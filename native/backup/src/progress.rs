@@ -20,13 +20,20 @@ pub struct Progress {
     is_enabled: bool,
     is_terminal: bool,
     shown_at: Mutex<Instant>,
+    /// The latest step and its percentage.
+    latest: Mutex<Option<(String, u128)>>,
 }
 
 impl Progress {
     /// Creates a progress line, which shows nothing unless `is_enabled`.
     pub fn new(is_enabled: bool) -> Self {
         let is_terminal = io::stderr().is_terminal();
-        Self { is_enabled, is_terminal, shown_at: Mutex::new(Instant::now()) }
+        Self {
+            is_enabled,
+            is_terminal,
+            shown_at: Mutex::new(Instant::now()),
+            latest: Mutex::default(),
+        }
     }
 
     /// Reports that `step` has processed `done` of `total` bytes.
@@ -39,6 +46,12 @@ impl Progress {
         self.show(step, done, total, total);
     }
 
+    /// The latest report, such as `Writing: 40%`, even if the line shows nothing.
+    pub fn latest(&self) -> Option<String> {
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.as_ref().map(|(step, percent)| format!("{step}: {percent}%"))
+    }
+
     /// Erases the line, so that other output can take its place.
     pub fn erase(&self) {
         if self.is_enabled && self.is_terminal {
@@ -47,13 +60,17 @@ impl Progress {
     }
 
     fn show(&self, step: &str, done: u64, total: u64, whole: impl fmt::Display) {
+        let percent = u128::from(done.min(total)) * 100 / u128::from(total.max(1));
+        match &mut *self.latest.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some((latest_step, latest_percent)) if latest_step == step => *latest_percent = percent,
+            latest => *latest = Some((step.to_owned(), percent)),
+        }
         let interval = if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL };
         let mut shown_at = self.shown_at.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.is_enabled || shown_at.elapsed() < interval {
             return;
         }
         *shown_at = Instant::now();
-        let percent = u128::from(done.min(total)) * 100 / u128::from(total.max(1));
         let (start, end) = if self.is_terminal { (ERASE_LINE, "") } else { ("", "\n") };
         let _ = write!(io::stderr(), "{start}{step}: {percent}% of {whole}{end}");
     }

@@ -11,6 +11,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tempfile::TempDir;
 
 /// Numbers are unique in the process, and above any of a data directory, because one store may get
 /// files from several places.
@@ -39,6 +40,19 @@ impl Scratch {
             None => usual.map(Path::to_owned).collect(),
         };
         Self { places, file: None, failure: None }
+    }
+
+    /// Creates a temporary directory where [`Scratch::new`] would create its file. Dropping the
+    /// result deletes it.
+    ///
+    /// # Errors
+    /// None of those places is writable.
+    pub fn directory() -> io::Result<TempDir> {
+        let mut created = Err(io::ErrorKind::NotFound.into());
+        for place in Self::new(None).places.iter().rev() {
+            created = created.or_else(|_| tempfile::tempdir_in(place));
+        }
+        created
     }
 
     /// Moves the large values of `store` to the file, if they take much memory.

@@ -314,7 +314,7 @@ pub(super) enum Command {
     /// Create a new cluster from empty nodes that run with --no-bootstrap
     #[command(after_help = init::EXAMPLES)]
     Init {
-        /// Create an empty cluster although the nodes have --archive
+        /// Create an empty cluster although the nodes have --archive, or corrupt-* files
         #[arg(long)]
         empty: bool,
     },

@@ -2,8 +2,12 @@
 
 use super::error::CliError;
 use super::output::{Output, print};
-use super::survey::{Node, Survey};
-use raft_kv_core::health::{Finding, Level};
+use super::survey::{NODE_TIMEOUT, Node, Survey};
+use futures_util::future::join_all;
+use raft_kv_client::ConnectOptions;
+use raft_kv_core::health::{Finding, Health, Level};
+use raft_kv_core::id::{ClusterId, Incarnation, Index};
+use raft_kv_core::request::Status;
 use serde_json::json;
 use std::io::Write as _;
 use std::time::Duration;
@@ -17,10 +21,20 @@ nothing and need no quorum. Exits with 1 if a check fails, with 5 if no node res
 if there are only warnings.";
 
 pub(super) async fn run(
-    mut survey: Survey,
+    addresses: &[String],
+    options: &ConnectOptions,
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
+    let (clusters, survey) = tokio::join!(
+        clusters_at(addresses, options, timeout),
+        Survey::open(addresses, options, timeout)
+    );
+    // The other checks would describe only one of the clusters, or a mixture.
+    if clusters.len() > 1 {
+        return report(&Health::of_two_clusters(&clusters.join(", and ")), output);
+    }
+    let mut survey = survey?;
     let health = survey.judge(timeout).await;
     survey.require_response()?;
     for Node { id, address, result } in &survey.nodes {
@@ -28,6 +42,52 @@ pub(super) async fn run(
             output.info(&format!("Node {id} at {address} did not respond: {}", error.reason()));
         }
     }
+    report(&health, output)
+}
+
+/// Describes each cluster that has data on a node at `addresses`.
+async fn clusters_at(
+    addresses: &[String],
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> Vec<String> {
+    let responses = addresses.iter().map(async |address| {
+        let response = raft_kv_client::status(address, options, timeout.min(NODE_TIMEOUT)).await;
+        response
+            .ok()
+            .filter(|(_, status)| status.last_index > Index(0))
+            .map(|found| (address, found))
+    });
+    let mut nodes = Vec::from_iter(join_all(responses).await.into_iter().flatten());
+    // A node that does not know its cluster's incarnation yet goes with any of the same ID.
+    let incarnation = |status: &Status| {
+        let is_committed = status.configuration_index <= status.commit_index;
+        let incarnation = status.configuration.cluster_incarnation;
+        Some(incarnation).filter(|own| is_committed && *own != Incarnation::UNKNOWN)
+    };
+    nodes.sort_by_key(|(_, (_, status))| incarnation(status).is_none());
+    let mut clusters: Vec<(ClusterId, Vec<(&String, Status)>)> = Vec::new();
+    for (address, (welcome, status)) in nodes {
+        let own = incarnation(&status);
+        let known = clusters.iter_mut().find(|(id, members)| {
+            *id == welcome.cluster && (own.is_none() || own == incarnation(&members[0].1))
+        });
+        match known {
+            Some((_, members)) => members.push((address, status)),
+            None => clusters.push((welcome.cluster, vec![(address, status)])),
+        }
+    }
+    let describe = |(id, members): &(ClusterId, Vec<(&String, Status)>)| {
+        let addresses = Vec::from_iter(members.iter().map(|(address, _)| address.as_str()));
+        let statuses = || members.iter().map(|(_, status)| status);
+        let revision = statuses().map(|status| status.store.revision).max().unwrap_or_default();
+        let leader = if statuses().any(|status| status.leader.is_some()) { "a" } else { "no" };
+        format!("cluster {id} at {} (revision {revision}, {leader} leader)", addresses.join(", "))
+    };
+    clusters.iter().map(describe).collect()
+}
+
+fn report(health: &Health, output: &Output) -> Result<(), CliError> {
     // Without any check, nothing has shown that the cluster works.
     let has_failed =
         health.checks.is_empty() || health.checks.iter().any(|(_, it)| name(it.level) == "fail");

@@ -205,7 +205,7 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         }
         Command::Alarm(command) => alarm::run(command, &client, output).await,
         Command::Top(args) => top::run(&args, survey().await?, output).await,
-        Command::Doctor => doctor::run(survey().await?, cli.timeout, output).await,
+        Command::Doctor => doctor::run(&cli.cluster.addresses, &options, cli.timeout, output).await,
         Command::Bundle { file } => bundle::run(&file, survey().await?, cli.timeout, output).await,
         Command::Ui(args) => {
             survey().await?.require_response()?;

@@ -1,12 +1,13 @@
 //! What the command lines of `raft-cli` and `raft-kv` have in common.
 
 use raft_kv_backup::archive::{Archive, Keys};
-use raft_kv_backup::{BackupError, ErrorKind};
+use raft_kv_backup::{Backup, BackupError, ErrorKind};
 use raft_kv_core::api::Moment;
-use raft_kv_core::id::Revision;
+use raft_kv_core::id::{ClusterId, Revision};
 use raft_kv_core::time::UnixTime;
-use raft_kv_net::clock::parse_time;
+use raft_kv_net::clock::{format_time, parse_time, wall_time};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Exit code for errors without a more specific code.
 pub const EXIT_OTHER: u8 = 1;
@@ -93,4 +94,29 @@ impl ArchiveArgs {
     pub fn open(&self, url: &str) -> Result<Archive, BackupError> {
         Archive::open(url, Keys::for_reading(self.identity.as_deref())?)
     }
+}
+
+/// Formats a time with its age, such as `2027-03-01T14:05:00.000Z, 2m 5s ago`.
+pub fn time_and_age(time: UnixTime) -> String {
+    let age = Duration::from_secs((wall_time() - time).as_secs());
+    format!("{}, {} ago", format_time(time), humantime::format_duration(age))
+}
+
+/// The line with which a restore shows whose data it has read, and how old that is.
+pub fn describe_source(backup: &Backup) -> String {
+    let summary = backup.summary();
+    let origin = if summary.cluster == ClusterId::default() {
+        "data in etcd's format".to_owned()
+    } else {
+        format!("cluster {} [{}]", summary.cluster, summary.members.join(", "))
+    };
+    let written_at = backup.snapshot.store.time_of(summary.revision);
+    let created_at = UnixTime(backup.created_at.max(0).unsigned_abs().saturating_mul(1_000_000));
+    let time = match (written_at, created_at) {
+        (UnixTime(0), UnixTime(0)) => "of an unknown time".to_owned(),
+        (UnixTime(0), _) => format!("saved at {}", time_and_age(created_at)),
+        _ => format!("written at {}", time_and_age(written_at)),
+    };
+    let auth = if summary.is_auth_enabled { "on" } else { "off" };
+    format!("Source: {origin}\n  Revision {}, {time}; authentication is {auth}", summary.revision)
 }

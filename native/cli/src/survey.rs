@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Timeout per node. A healthy node responds within milliseconds.
-const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The head start of a direct connection over a relayed one, as in RFC 8305 §5.
 const RELAY_DELAY: Duration = Duration::from_millis(250);

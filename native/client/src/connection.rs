@@ -26,6 +26,10 @@ use tokio_tungstenite::tungstenite::{
 /// The WebSocket path for client connections.
 pub const CLIENT_PATH: &str = "/v1/client";
 
+/// The error code in the HTTP responses of a node that is rewriting its data directory, as in a
+/// restore. The message says how far it has come.
+pub const STANDBY_CODE: &str = "standby";
+
 /// Size of a connection's read buffer. Most responses are small; large ones take several reads.
 const READ_BUFFER_BYTES: usize = 8 << 10;
 
@@ -241,6 +245,9 @@ fn upgrade_error(address: &str, response: &http::Response<Option<Vec<u8>>>) -> C
         StatusCode::FORBIDDEN => {
             let reason = message.trim_start_matches("denied: ").to_owned();
             ClientError::Api(Error::Denied { reason })
+        }
+        StatusCode::SERVICE_UNAVAILABLE if body["error"]["code"] == STANDBY_CODE => {
+            unreachable(address, message.escape_debug().to_string())
         }
         StatusCode::SERVICE_UNAVAILABLE => {
             ClientError::Api(Error::Overloaded { retry_after_ms: 1_000 })

@@ -44,7 +44,7 @@ mod options;
 mod watch;
 
 pub use client::Client;
-pub use connection::{CLIENT_PATH, Connection, open_websocket};
+pub use connection::{CLIENT_PATH, Connection, STANDBY_CODE, open_websocket};
 pub use download::{BackupChunk, Download};
 pub use error::ClientError;
 pub use keys::{Deleted, Scan, Written};

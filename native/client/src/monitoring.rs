@@ -10,7 +10,7 @@ use raft_kv_core::request::{Request, Status};
 use raft_kv_core::telemetry::ClientUsage;
 use raft_kv_core::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_core::telemetry::node_history::{Cursor, NodeHistory};
-use raft_kv_core::wire::{Frame, RestoreStep, Welcome};
+use raft_kv_core::wire::{Frame, RestoreRefusal, RestoreStep, Welcome};
 use raft_kv_net::clock::wall_time;
 use raft_kv_net::websocket::{Encoding, next_frame};
 use std::time::Duration;
@@ -120,7 +120,10 @@ impl Monitor {
     }
 
     /// Takes a step of a restore at an empty node. The inner error says why the node has declined.
-    pub async fn restore(&mut self, step: RestoreStep) -> Result<Result<(), String>, ClientError> {
+    pub async fn restore(
+        &mut self,
+        step: RestoreStep,
+    ) -> Result<Result<(), RestoreRefusal>, ClientError> {
         match self.ask(&Frame::Restore(step)).await? {
             Frame::RestoreAccepted(result) => Ok(result),
             _ => Err(self.unexpected()),

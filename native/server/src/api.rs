@@ -5,6 +5,7 @@
 //! It also routes the [`etcd`] API.
 //! [`admission`] checks certificates, [`auth`] identifies users, [`methods`] times the requests,
 //! and [`monitoring`] serves the metrics. [`relay`] connects a client to another member.
+//! [`standby`] takes the place of all this while a node rewrites its data directory.
 
 pub(crate) mod admission;
 pub(crate) mod auth;
@@ -15,8 +16,9 @@ mod init;
 pub(crate) mod methods;
 pub(crate) mod monitoring;
 mod relay;
-mod restore;
+pub(crate) mod restore;
 pub(crate) mod server;
+pub(crate) mod standby;
 pub(crate) mod websocket;
 
 use crate::budget::turns::Turns;
@@ -37,11 +39,10 @@ use methods::Methods;
 use raft_kv_core::api::{Caller, Read, Txn};
 use raft_kv_core::error::Error;
 use raft_kv_core::request::{Consistency, Request, Resources, Response};
-use raft_kv_core::wire::{RestoreOrder, client_frame_bytes_max};
+use raft_kv_core::wire::client_frame_bytes_max;
 use raft_kv_net::clock::Clock;
 use raft_kv_net::page::Page;
 use std::sync::Arc;
-use tokio::sync::SetOnce;
 
 /// An error may quote the request, so it is cut off after this many characters. The charge of every
 /// call covers that much.
@@ -71,8 +72,8 @@ pub struct Api {
     pub(crate) settings: Arc<Settings>,
     pub(crate) view: Arc<ReplicaView>,
     pub(crate) inbox: Inbox,
-    /// Set once `raft-cli restore` has ordered this incarnation to give way.
-    pub(crate) restore_order: SetOnce<RestoreOrder>,
+    /// What `raft-cli restore` has ordered.
+    pub(crate) restore_orders: restore::Orders,
     pub(crate) metrics: Arc<Metrics>,
     /// Takes over the connections of peers.
     pub(crate) transport: Arc<Transport>,
@@ -129,7 +130,7 @@ impl Api {
             limits,
             observers: Observers::default(),
             turns: Turns::default(),
-            restore_order: SetOnce::new(),
+            restore_orders: restore::Orders::default(),
             backups: Backups::default(),
         }
     }

@@ -73,9 +73,9 @@ pub use storage::system::process::ProcessMemory;
 pub mod data_dir {
     pub use crate::storage::files::datadir::create_empty;
     pub use crate::storage::startup::bootstrap_marker::create as permit_bootstrap;
-    pub use crate::storage::transfer::export::read;
+    pub use crate::storage::transfer::export::{Salvage, read, salvage};
     pub use crate::storage::transfer::import::{check_target, create};
-    pub use crate::storage::transfer::replace::{move_aside, replace};
+    pub use crate::storage::transfer::replace::{Occupant, move_aside, occupant, replace};
 }
 
 /// What this repository's tests and fuzz targets need. It may change in any release.

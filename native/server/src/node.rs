@@ -10,11 +10,13 @@ mod by_address;
 mod capacity;
 mod certificates;
 pub(crate) mod control;
+mod fencing;
 mod force;
 mod init;
 mod load_shedding;
 pub(crate) mod resources;
 mod restored;
+mod standby;
 mod systemd;
 
 use crate::api::Api;
@@ -31,9 +33,10 @@ use crate::settings::{Settings, Tls};
 use crate::storage::files::node_history::Recorder;
 use crate::storage::log::writer::{self, DiskState, OpenLog, WriterHandle};
 use crate::storage::startup::recovery::Opened;
-use crate::storage::startup::{bootstrap_marker, diverged, superseded};
+use crate::storage::startup::{bootstrap_marker, diverged, quarantine, replaced, superseded};
 use crate::storage::system::limits::memory_bytes;
 use crate::storage::transfer::{import, upload};
+use crate::transport::announce;
 use crate::view::ReplicaView;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
 use capacity::DiskMeter;
@@ -56,6 +59,7 @@ use raft_kv_core::wire::RestoreOrder;
 use raft_kv_net::address::{host_and_port, is_loopback};
 use raft_kv_net::clock::Clock;
 use resources::MemoryPlan;
+use standby::Standby;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -78,7 +82,7 @@ enum Exit {
     Init,
     /// `raft-cli restore` has uploaded a backup, so the node restores it and restarts.
     /// The options have the id and the members that the incarnation has resolved.
-    Restore(RestoreOrder, Box<NodeOptions>),
+    Restore(Box<RestoreOrder>, Box<NodeOptions>),
 }
 
 /// The threads of an incarnation. They are joined outside its runtime, because that blocks.
@@ -122,14 +126,8 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         }
         let _ = threads.writer.map(JoinHandle::join);
         control.fatal.check()?;
-        match previous.insert(exit?) {
-            Exit::DataLoss(_) | Exit::ReplayCorruption | Exit::Init => {}
-            Exit::Restore(order, resolved) => {
-                if let Err(error) = upload::restore(resolved, order) {
-                    warn!("cannot restore the uploaded backup: {error}");
-                }
-            }
-            Exit::Stopped => return Ok(()),
+        if let Exit::Stopped = previous.insert(exit?) {
+            return Ok(());
         }
     }
 }
@@ -175,14 +173,21 @@ async fn run_incarnation(
     let memory = options.memory_bytes.unwrap_or_else(|| memory_bytes(options.request_bytes_max));
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
+    let mut standby = Standby::new(listener, tls, control);
+    if let Some(Exit::Restore(order, resolved)) = previous {
+        let progress = standby.begin("restoring a backup")?;
+        if let Err(error) = upload::restore(resolved, order, &progress) {
+            warn!("cannot restore the uploaded backup: {error}");
+        }
+    }
     let is_marked = bootstrap_marker::exists(&options.data_dir, options.archive.is_some());
-    let connect = tls.connect_options();
     let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
     let bootstrapped = tokio::select! {
         biased;
         () = control.stop.wait() => return Ok(Exit::Stopped),
-        bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
+        bootstrapped = bootstrap(options, tls, &mut standby, data_loss, is_marked) => bootstrapped?,
     };
+    drop(standby);
     let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = bootstrapped;
     let files = opened.dir.path().to_owned();
     let own = capacity::Own::measure(plan, options);
@@ -194,6 +199,7 @@ async fn run_incarnation(
     bootstrap_marker::record_archive(&opened.dir, options.archive.as_ref().filter(|_| awaits_init));
     let settings = Settings {
         options: options.clone(),
+        fence: fencing::fence_of(options, &identity),
         identity,
         start,
         tls: tls.clone(),
@@ -202,12 +208,15 @@ async fn run_incarnation(
         startup_members: peers,
         startup_addresses: addresses.clone(),
         awaits_init,
+        has_quarantined_data: quarantine::has_data(&options.data_dir),
+        runs_as_etcd: is_by_address,
     };
     let metrics = Metrics::new(reported_settings(options, listener, settings.limit_bytes()));
     let capacity = plan.capacity(options.connections_max);
     let api = Arc::new(Api::new(settings, inbox, metrics, capacity, control.hooks.page, clock));
     let Api { settings, view, inbox, metrics, transport, .. } = &*api;
-    let has_quarantined_files = opened.has_quarantined_files;
+    let deletes_quarantined = opened.has_quarantined_files
+        && !quarantine::must_be_kept(&options.data_dir, &settings.identity);
     let mut state = opened.take_state(match previous {
         Some(Exit::ReplayCorruption) => usize::MAX,
         _ => inbox.limits().log_keep_bytes,
@@ -244,6 +253,9 @@ async fn run_incarnation(
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
     threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;
     tokio::spawn(mark_if_diverged(view.clone(), options.data_dir.clone()));
+    tokio::spawn(announce::run_rounds(transport.clone()));
+    let cluster = settings.identity.cluster;
+    tokio::spawn(fencing::store_successions(transport.clone(), files.clone(), cluster));
     if let BootstrapMode::Cluster(listed) = &options.mode
         && !options.is_initial_member()
     {
@@ -256,7 +268,7 @@ async fn run_incarnation(
     let fatal = control.fatal.clone();
     let old_entries = writer.old_entries.clone();
     let mut driver =
-        Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
+        Driver::new(shared, fatal, replica, clock, writer, console.clone(), deletes_quarantined);
     let corruption = driver.corruption.clone();
     let replay_corruption = driver.replay_corruption.clone();
     driver.start_undo(state.as_mut())?;
@@ -290,18 +302,21 @@ async fn run_incarnation(
             warn!("{corruption}, and the log compares a value in it; starting again to repair it");
             return Ok(Exit::ReplayCorruption);
         }
-        cluster = restored::dialed_by(settings, transport, inbox) => {
+        cluster = restored::dialed_by(settings, transport, inbox, &api.restore_orders) => {
             let reason = restored::REASON.to_owned();
             return Ok(Exit::DataLoss(DataLoss { reason, restored: Some(cluster) }));
         }
         by = view.superseded() => return Err(superseded::mark(&options.data_dir, by)),
+        by = transport.fencing.replaced_by.wait() => {
+            return Err(replaced::mark(&options.data_dir, by));
+        }
         error = by_address::removed(settings, view, inbox), if is_by_address => return Err(error),
         error = by_address::expected_elsewhere(settings, view, transport), if is_by_address => {
             return Err(error);
         }
         () = init::requested(settings, view, is_marked) => return Ok(Exit::Init),
-        order = api.restore_order.wait() => {
-            return Ok(Exit::Restore(order.clone(), Box::new(options.clone())));
+        order = api.restore_orders.committed.wait() => {
+            return Ok(Exit::Restore(Box::new(order.clone()), Box::new(options.clone())));
         }
         never = systemd::report(inbox), if notifies_systemd => match never {},
         _ = control.fatal.wait() => return Ok(Exit::Stopped),
@@ -342,6 +357,7 @@ fn reported_settings(options: &NodeOptions, listener: &Listener, quota_bytes: u6
         history_retention_ms: history_retention.age.map(|age| age.as_millis() as u64),
         history_retention_bytes: history_retention.bytes,
         slow_request_ms: options.slow_request_ms,
+        address: options.address.clone(),
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::identity::Identity;
 use crate::options::NodeOptions;
 use raft_kv_client::ConnectOptions;
+use raft_kv_core::fencing::Fence;
 use raft_kv_core::id::{NodeId, StartId};
 use raft_kv_net::tls::NodeTls;
 use std::sync::Arc;
@@ -28,6 +29,12 @@ pub struct Settings {
     pub startup_addresses: Vec<String>,
     /// Whether the node is an empty initial member that may not bootstrap without a permission.
     pub awaits_init: bool,
+    /// Whether the node has started with `corrupt-*` files that hold a log or a snapshot.
+    pub has_quarantined_data: bool,
+    /// Whether the node was started with etcd's flags.
+    pub runs_as_etcd: bool,
+    /// The node's fence, as it was at startup.
+    pub fence: Fence,
 }
 
 /// A node's certificates, for each side that uses TLS. With one port, both sides have the same.

@@ -7,8 +7,10 @@
 //! - [`dial`] opens a connection, at an address from the [`resolver`].
 //! - [`accept`] takes one over, once [`authenticate`] has checked its certificate.
 //! - [`handshake`] starts every connection, and [`probe`] contacts the peers before startup.
+//! - [`announce`] talks to nodes that may belong to another cluster, which get no link.
 
 pub(crate) mod accept;
+pub(crate) mod announce;
 pub(crate) mod authenticate;
 pub(crate) mod dial;
 pub(crate) mod handshake;

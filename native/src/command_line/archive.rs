@@ -4,14 +4,13 @@ use super::offline::Report;
 use crate::error::ExitError;
 use raft_kv_backup::archive::{TimelineSummary, is_url};
 use raft_kv_backup::{Backup, BackupError, Checksum, Progress, Size};
-use raft_kv_cli::shared::{ArchiveArgs, EXIT_IDENTITY};
+use raft_kv_cli::shared::{ArchiveArgs, EXIT_IDENTITY, time_and_age};
 use raft_kv_core::api::Moment;
 use raft_kv_core::archive::Point;
 use raft_kv_core::time::UnixTime;
-use raft_kv_net::clock::{format_time, wall_time};
+use raft_kv_net::clock::format_time;
 use serde_json::json;
 use std::path::Path;
-use std::time::Duration;
 use std::{panic, thread};
 
 /// The URL, if `source` is one.
@@ -90,12 +89,6 @@ pub(super) fn read(
         ),
     })?;
     Ok(Archived { backup, checksum, bump, flags, time, timeline })
-}
-
-/// Formats a time with its age, such as `2027-03-01T14:05:00.000Z, 2m 5s ago`.
-pub(super) fn time_and_age(time: UnixTime) -> String {
-    let age = Duration::from_secs((wall_time() - time).as_secs());
-    format!("{}, {} ago", format_time(time), humantime::format_duration(age))
 }
 
 /// Lists the restorable periods. With `verify`, also replays them.

@@ -1,17 +1,17 @@
 //! The subcommands of `raft-kv` that work on files while no node runs: `export`, `restore` and
 //! `inspect`.
 
-use super::archive::{self, time_and_age};
+use super::archive;
 use super::restore_target::{Target, TargetArgs};
 use crate::error::ExitError;
 use clap::{Args, Subcommand};
 use raft_kv_backup::archive::is_archive;
 use raft_kv_backup::file::{self, PartialBackup, Verified};
-use raft_kv_backup::{Format, Progress, REVISION_BUMP, Size, Source, Summary};
-use raft_kv_cli::shared::{ArchiveArgs, MomentArgs};
-use raft_kv_core::id::NodeId;
+use raft_kv_backup::{Backup, Format, Progress, REVISION_BUMP, Size, Source, Summary};
+use raft_kv_cli::shared::{ArchiveArgs, EXIT_IDENTITY, MomentArgs, describe_source, time_and_age};
+use raft_kv_core::id::{ClusterId, Index, NodeId};
 use raft_kv_net::clock::format_time;
-use raft_kv_server::{cluster_id, data_dir};
+use raft_kv_server::data_dir::{self, Occupant};
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -34,7 +34,10 @@ Examples:
     raft-kv restore s3://backups/db --time 2027-03-01T14:05:00Z --config node.toml
   For a node that runs with etcd's flags, with the values of those flags:
     raft-kv restore etcd.db --name db1 --initial-cluster db1=https://db1:2380,... --data-dir data
-The result is a new cluster, which never exchanges data with the old one. Stop the old one first.
+  After members were replaced or added, with each node's own settings:
+    raft-kv restore rescue.backup --config node.toml --replace --keep-members
+The result is a new cluster. If it has an address of the old one, it stops all old members that it
+meets, so stop those first. At other addresses it is a copy, and the old cluster goes on.
 To replace one node of a working cluster, do not restore: start it with an empty directory.";
 
 const INSPECT_EXAMPLES: &str = "\
@@ -89,9 +92,13 @@ pub(crate) struct Export {
     archive: ArchiveArgs,
     /// The file to write, which must not exist, or - for standard output
     file: PathBuf,
-    /// If the directory is corrupt, export the writes before the corruption, and say what is lost
+    /// If the directory is corrupt, export the writes before the corruption, and say what is lost.
+    /// If the node has quarantined its files as corrupt-*, and has no data since, read those
     #[arg(long, conflicts_with = "from")]
     salvage: bool,
+    /// With --salvage: read the corrupt-* files even if the node has other data by now
+    #[arg(long, requires = "salvage")]
+    quarantined: bool,
     /// The format to write
     #[arg(long, value_enum, default_value_t = FormatArg::RaftKv)]
     format: FormatArg,
@@ -141,6 +148,9 @@ pub(crate) struct Restore {
     /// every node. Users and roles are kept
     #[arg(long)]
     disable_auth: bool,
+    /// With --replace: accept the data of another cluster than the one in the directory
+    #[arg(long)]
+    other_cluster: bool,
     #[command(flatten)]
     check: HashCheck,
     /// Print the result as JSON
@@ -214,13 +224,19 @@ fn export(arguments: &Export, progress: &Progress) -> Result<Report, ExitError> 
         )));
     }
     let source = data_dir.as_ref().or(from.as_ref()).expect("clap requires one");
+    // A state from quarantined files reads its values from this directory until it is written.
+    let mut _temporary = None;
     let (node, backup) = if let Some(url) = archive::url(archive, source, moment.moment())? {
         (None, archive::read(url, archive, moment.moment(), progress)?.backup)
     } else if from.is_some() {
         let (backup, _) = file::read(source, check.skip_hash_check, progress)?;
         (None, backup)
+    } else if *salvage {
+        let rescued = data_dir::salvage(source, arguments.quarantined, progress)?;
+        _temporary = rescued.temporary;
+        (Some(rescued.node), rescued.backup)
     } else {
-        data_dir::read(source, *salvage, progress).map(|(node, backup)| (Some(node), backup))?
+        data_dir::read(source, false, progress).map(|(node, backup)| (Some(node), backup))?
     };
     let mut summary = backup.summary();
     summary.warnings.extend(format.warning(&backup));
@@ -317,9 +333,10 @@ impl Restore {
     fn run(self, progress: &Progress) -> Result<Report, ExitError> {
         let (source, moment) = (self.source, self.moment.moment());
         let replace = self.target.replace;
-        let Target { id, addresses, token, data_dir, runs_as_etcd } = self.target.resolve()?;
+        let target = self.target.resolve()?;
+        let Target { id, data_dir, .. } = &target;
         if !replace {
-            data_dir::check_target(&data_dir)?;
+            data_dir::check_target(data_dir)?;
         }
         let (mut backup, checksum, bump, archived) =
             match archive::url(&self.archive, &source, moment)? {
@@ -335,37 +352,55 @@ impl Restore {
                 }
             };
         let bump_revision = self.bump_revision.unwrap_or(bump);
+        if !self.json {
+            progress.erase();
+            let _ = writeln!(io::stderr(), "{}", describe_source(&backup));
+        }
         if self.disable_auth {
             backup.disable_auth();
         }
-        let Summary { revision: backup_revision, keys, leases, warnings, .. } = backup.summary();
-        let unrestored = cluster_id(&addresses, token.as_ref());
-        let restored = backup.restore(checksum, &addresses, unrestored, bump_revision);
-        let (cluster, snapshot) = restored.ok_or_else(|| {
+        let Summary { revision: backup_revision, keys, leases, mut warnings, .. } =
+            backup.summary();
+        if let Some(occupant) = data_dir::occupant(data_dir) {
+            if !self.other_cluster {
+                check_same_cluster(&backup, &occupant)?;
+            }
+            warnings.extend(newer_data_warning(&backup, &occupant));
+        }
+        warnings.extend(target.membership_warning(&backup));
+        let (members, base) = target.members(&backup)?;
+        let restored = backup.restore(checksum, &members, base, bump_revision);
+        let restored = restored.ok_or_else(|| {
             ExitError::usage(format!(
                 "revision {backup_revision} cannot be raised by {bump_revision}; give a smaller \
                  --bump-revision"
             ))
         })?;
-        let (is_member, revision) = (id <= addresses.len() as u64, snapshot.store.revision());
+        let cluster = restored.id;
+        let revision = restored.snapshot.store.revision();
+        let is_member = members.iter().any(|member| member.id == NodeId(*id));
         let moved = if !is_member {
-            data_dir::move_aside(&data_dir)?
+            data_dir::move_aside(data_dir)?
         } else if replace {
-            data_dir::replace(&data_dir, cluster, NodeId(id), snapshot, progress)?
+            data_dir::replace(data_dir, restored, NodeId(*id), progress)?
         } else {
-            data_dir::create(&data_dir, cluster, NodeId(id), snapshot, progress)?;
+            data_dir::create(data_dir, restored, NodeId(*id), progress)?;
             None
         };
         let moved = moved.map(|path| path.display().to_string());
         let mut lines = Vec::from_iter(moved.iter().map(|it| format!("The old data is in {it}")));
         if !is_member {
             lines.push(format!("Node {id} is not an initial member; start it, and add it again"));
-            return Ok(Report { json: json!({ "node": id, "moved": moved }), lines, error: None });
+            let json = json!({ "node": id, "moved": moved, "warnings": warnings });
+            return Ok(Report { json, lines, error: None });
         }
 
-        let (dir, list) = (data_dir.display(), addresses.join(","));
-        let start = if runs_as_etcd {
+        let dir = data_dir.display();
+        let list = target.addresses.join(",");
+        let start = if target.runs_as_etcd {
             format!("  raft-kv etcd --data-dir {dir}")
+        } else if target.keeps_members {
+            format!("  raft-kv --id {id} --data-dir {dir}")
         } else {
             format!("  raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap")
         };
@@ -387,6 +422,7 @@ impl Restore {
         let advice = if let Some((mut flags, time, timeline)) = archived {
             flags += &format!(" --bump-revision {bump_revision}");
             flags.extend(self.disable_auth.then_some(" --disable-auth"));
+            flags.extend(target.keeps_members.then_some(" --keep-members"));
             lines.push(format!("  Last change: {}", time_and_age(time)));
             (json["time"], json["timeline"]) = (json!(format_time(time)), json!(timeline));
             json["flags"] = json!(flags);
@@ -401,5 +437,70 @@ impl Restore {
             "Stop any cluster that this replaces. Start the node with its usual options and:";
         lines.extend([next.to_owned(), start, advice]);
         Ok(Report { json, lines, error: None })
+    }
+}
+
+/// Refuses to put the data of an unrelated cluster in the place of the `occupant`'s. The data of
+/// etcd names no cluster, and passes.
+fn check_same_cluster(backup: &Backup, occupant: &Occupant) -> Result<(), ExitError> {
+    let source = backup.cluster;
+    let is_predecessor = occupant.succession.iter().any(|own| own.has_predecessor_like(source));
+    let is_related = source.has_same_addresses(occupant.cluster) || is_predecessor;
+    if is_related || source == ClusterId::default() || occupant.last.index == Index(0) {
+        return Ok(());
+    }
+    let message = format!(
+        "the directory has the data of cluster {}, and the source is from cluster {source}, which \
+         had other addresses; check the source, or add --other-cluster",
+        occupant.cluster
+    );
+    Err(ExitError { exit: EXIT_IDENTITY, message })
+}
+
+/// A warning if the files that the restore moves aside may have writes that `backup` lacks.
+fn newer_data_warning(backup: &Backup, occupant: &Occupant) -> Option<String> {
+    let old = occupant.last;
+    let source = backup.snapshot.meta.last;
+    // A later leader can have committed writes at lower indexes than the source's last (§5.4.1).
+    let is_later = (old.term, old.index) > (source.term, source.index);
+    if backup.cluster != ClusterId::default() && is_later {
+        return Some(format!(
+            "the old data ends at term {}, index {}, and the source at term {}, index {}, so the \
+             old data may have later writes; if you did not expect that, start no node, and \
+             compare the two with raft-kv inspect",
+            old.term, old.index, source.term, source.index
+        ));
+    }
+    occupant.has_quarantined_data.then(|| {
+        "the old data has corrupt-* files, which raft-kv export --salvage can still read".to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft_kv_core::id::EntryId;
+    use raft_kv_core::wal::Snapshot;
+
+    #[test]
+    fn old_data_is_newer_if_its_last_entry_has_a_higher_term_or_then_a_higher_index() {
+        let mut snapshot = Snapshot::default();
+        snapshot.meta.last = EntryId::new(2, 20);
+        let backup = Backup::new(Source::DataDirectory, ClusterId(1), snapshot);
+        let cases = [(2, 20, false), (1, 30, false), (2, 21, true), (3, 19, true)];
+        for (term, index, is_newer) in cases {
+            let occupant = Occupant {
+                cluster: ClusterId(1),
+                incarnation: Default::default(),
+                last: EntryId::new(term, index),
+                succession: None,
+                has_quarantined_data: false,
+            };
+            assert_eq!(
+                newer_data_warning(&backup, &occupant).is_some(),
+                is_newer,
+                "{term} {index}"
+            );
+        }
     }
 }

@@ -2,7 +2,11 @@
 
 use super::etcd::members::{DEFAULT_TOKEN, Members, PeerUrl};
 use crate::error::ExitError;
+use raft_kv_backup::{Backup, numbered_members};
+use raft_kv_core::id::ClusterId;
+use raft_kv_core::raft::Member;
 use raft_kv_net::address::Addresses;
+use raft_kv_server::cluster_id;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -11,8 +15,13 @@ pub(super) struct TargetArgs {
     #[arg(long, value_name = "N", required_unless_present = "initial_cluster")]
     id: Option<u64>,
     /// The members of the new cluster, the same list on every node
-    #[arg(long, value_name = "HOST:PORT,...", required_unless_present = "initial_cluster")]
+    #[arg(long, value_name = "HOST:PORT,...")]
+    #[arg(required_unless_present_any = ["initial_cluster", "keep_members"])]
     cluster: Option<Addresses>,
+    /// Give the new cluster the voters that the source had, with their ids and addresses, instead
+    /// of those in --cluster. Each node then keeps its settings, even if members were replaced
+    #[arg(long, conflicts_with = "initial_cluster")]
+    keep_members: bool,
     /// Instead of --id and --cluster, for a node that runs with etcd's flags: the members
     #[arg(long, value_name = "NAME=URL,...", conflicts_with_all = ["id", "cluster"])]
     initial_cluster: Option<Members>,
@@ -38,9 +47,10 @@ pub(super) struct TargetArgs {
 /// The node that a restore creates.
 pub(super) struct Target {
     pub(super) id: u64,
-    /// The members, ordered by id.
+    /// The addresses in the flags, ordered by id. Empty for a node that has joined later.
     pub(super) addresses: Vec<String>,
-    pub(super) token: Option<String>,
+    token: Option<String>,
+    pub(super) keeps_members: bool,
     pub(super) data_dir: PathBuf,
     pub(super) runs_as_etcd: bool,
 }
@@ -61,11 +71,13 @@ impl TargetArgs {
                 })?;
                 (id, members.addresses(), format!("{name}.etcd"))
             }
-            (None, Some(id), Some(cluster)) => (id, cluster.0, format!("raft-data/node-{id}")),
-            (None, ..) => unreachable!("clap requires --id and --cluster"),
+            (None, Some(id), cluster) => {
+                (id, cluster.map(|list| list.0).unwrap_or_default(), format!("raft-data/node-{id}"))
+            }
+            (None, None, _) => unreachable!("clap requires --id"),
         };
         let nodes = addresses.len() as u64;
-        if id == 0 || (id > nodes && !self.replace) {
+        if id == 0 || (id > nodes && !self.replace && !self.keep_members) {
             return Err(ExitError::usage(format!(
                 "--id {id} is outside the list of {nodes} addresses; give a number from 1 to \
                  {nodes}"
@@ -75,8 +87,49 @@ impl TargetArgs {
             id,
             addresses,
             token: self.initial_cluster_token.filter(|token| token != DEFAULT_TOKEN),
+            keeps_members: self.keep_members,
             data_dir: self.data_dir.unwrap_or_else(|| default_dir.into()),
             runs_as_etcd: self.initial_cluster.is_some(),
+        })
+    }
+}
+
+impl Target {
+    /// The members of the cluster that is restored from `backup`, and the ID from which that
+    /// cluster's is derived.
+    ///
+    /// # Errors
+    /// The source's members are wanted, but it has none that fit the node's settings.
+    pub(super) fn members(&self, backup: &Backup) -> Result<(Vec<Member>, ClusterId), ExitError> {
+        let listed = cluster_id(&self.addresses, self.token.as_ref());
+        if !self.keeps_members {
+            return Ok((numbered_members(&self.addresses), listed));
+        }
+        let voters = backup.voters();
+        let fits = self.addresses.is_empty() || listed.has_same_addresses(backup.cluster);
+        if voters.is_empty() || !fits {
+            return Err(ExitError::usage(
+                "the source is in etcd's format, or from a cluster with other initial members than \
+                 --cluster; leave out --keep-members, and give every node the same --cluster, with \
+                 the new members"
+                    .to_owned(),
+            ));
+        }
+        Ok((voters, backup.cluster))
+    }
+
+    /// A warning if the source's cluster has changed its members since it began with these.
+    pub(super) fn membership_warning(&self, backup: &Backup) -> Option<String> {
+        let (members, base) = self.members(backup).ok()?;
+        let voters = backup.voters();
+        let has_changed = base.has_same_addresses(backup.cluster) && voters != members;
+        let addresses = voters.iter().map(|voter| voter.address.escape_debug().to_string());
+        has_changed.then(|| {
+            format!(
+                "the source had the voters {}, and the new cluster has those of --cluster; to keep \
+                 the former, restore every node with --keep-members",
+                Vec::from_iter(addresses).join(",")
+            )
         })
     }
 }

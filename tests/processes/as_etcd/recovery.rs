@@ -2,8 +2,9 @@
 
 use super::Members;
 use crate::backup::{cli, maintenance, offline, parse, text};
+use crate::deployment::Notifications;
 use crate::files::{contents, copy, flip_a_bit, segments};
-use crate::harness::{Cluster, CommandOutput, binary, wait_until};
+use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, http, wait_until};
 use crate::load::block_on;
 use raft_kv_etcd_api::etcdserverpb::SnapshotRequest;
 use serde_json::json;
@@ -84,6 +85,28 @@ fn etcd_that_may_have_more_than_its_database_is_refused_untouched() {
     }
 }
 
+#[test]
+fn converting_member_answers_its_liveness_probe_and_its_watchdog() {
+    let mut members = Members::prepare(1);
+    let database = unpack(&members, "stopped", 1).join("snap/db");
+    // Opening a FIFO blocks, so the conversion lasts for as long as the test needs.
+    fs::remove_file(&database).unwrap();
+    assert_eq!(CommandOutput::run(Command::new("mkfifo").arg(&database)).code, 0);
+    let command = members.command(1, &[1], "new");
+    let systemd = Notifications::start_as(&mut members.cluster, 1, command);
+    for _ in 0..2 {
+        let report = systemd.until("WATCHDOG=1");
+        assert!(report.contains("STATUS=not ready: converting"), "{report}");
+        assert!(report.contains("EXTEND_TIMEOUT_USEC"), "{report}");
+    }
+    let status_of = |line| {
+        http::send(members.cluster.address(1), line, "", b"", WAIT_TIMEOUT).unwrap().status()
+    };
+    assert_eq!(status_of("GET /livez"), 200);
+    assert_eq!(status_of("GET /readyz"), 503);
+    assert!(members.call(1, "list", &json!({})).unwrap_err().contains("converting"));
+}
+
 fn three_members() -> Members {
     let mut members = Members::prepare(3);
     (1..=3).for_each(|number| members.start(number, &[1, 2, 3], "new"));
@@ -120,7 +143,7 @@ fn survivor_serves_a_snapshot_and_warns_that_it_may_be_stale() {
 }
 
 #[test]
-fn forced_cluster_shuts_out_the_old_members_and_is_forced_only_once() {
+fn forced_cluster_stops_the_old_members_and_is_forced_only_once() {
     let mut members = three_members();
     let forced = |members: &Members| {
         let mut command = members.command(2, &[1, 2, 3], "new");
@@ -153,11 +176,14 @@ fn forced_cluster_shuts_out_the_old_members_and_is_forced_only_once() {
     ]));
     assert!(set["revision"].as_u64().unwrap() > 1_000_000_000_000);
 
-    members.start(1, &[1, 2, 3], "new");
-    let is_refusal = |line: &str| line.contains("wrong cluster");
-    members.cluster.diagnostics(1).wait_for("the refusal", is_refusal);
-    members.cluster.kill(1);
+    // One old member returns with its data, and one was wiped.
     fs::remove_dir_all(members.cluster.data_dir(1)).unwrap();
+    for number in [1, 3] {
+        members.start(number, &[1, 2, 3], "new");
+        let (code, _, errors) = members.cluster.wait_for_exit(number);
+        assert!(code == 9 && errors.concat().contains("was replaced by"), "{errors:?}");
+    }
+    // The empty one may still join.
     members.call(2, "add", &json!({ "peerURLs": [members.peer_url(1)] })).unwrap();
     members.start(1, &[1, 2], "existing");
     wait_until("the new member serves", || get_at(&members, 1) == "new\n");

@@ -2,7 +2,7 @@
 
 use crate::api::auth::Remote;
 use crate::settings::Settings;
-use crate::storage::startup::bootstrap_marker::{self, restore_first};
+use crate::storage::startup::bootstrap_marker::{self, restore_first, salvage_first};
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::try_join_all;
 use raft_kv_core::api::ROOT;
@@ -27,13 +27,16 @@ pub(super) fn authorize(remote: &Remote, command: &str) -> Result<(), Error> {
     is_root.then_some(()).ok_or(Error::Denied { reason })
 }
 
-/// Checks that the client knows of the node's archive, if it has one.
+/// Checks that the client knows of the node's archive and of its quarantined data, if it has any.
 ///
 /// # Errors
 /// [`Error::Invalid`].
 pub(super) fn check_archive(settings: &Settings, ignores_archive: bool) -> Result<(), Error> {
     match &settings.options.archive {
         Some(url) if !ignores_archive => Err(Error::Invalid { reason: restore_first(url) }),
+        _ if settings.has_quarantined_data && !ignores_archive => {
+            Err(Error::Invalid { reason: salvage_first(&settings.options.data_dir) })
+        }
         _ => Ok(()),
     }
 }

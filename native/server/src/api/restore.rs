@@ -1,70 +1,181 @@
 //! The node's half of `raft-cli restore`.
 //!
-//! The client uploads a backup file to every waiting node, and then orders the restore. The node
-//! carries the order out between two incarnations, when nothing else uses its data directory.
+//! The client has every node check the plan, uploads a backup file, has every node prepare, and
+//! only then commits. No node therefore has to judge peers that have already begun to restore. The
+//! node executes the order between two incarnations, when nothing else uses its data directory.
 
 use crate::api::Api;
 use crate::options::BootstrapMode;
 use crate::storage::transfer::upload;
-use crate::transport::probe::PROBE_TIMEOUT;
-use futures_util::future::try_join_all;
+use crate::transport::announce::exchange;
+use futures_util::future::join_all;
 use raft_kv_core::api::{Caller, ROOT};
-use raft_kv_core::id::{Incarnation, Index};
-use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::wire::{RestoreOrder, RestoreStep};
+use raft_kv_core::fencing::Announcement;
+use raft_kv_core::id::{ClusterId, Incarnation, Index};
+use raft_kv_core::request::{Reply, Request, Status};
+use raft_kv_core::wire::{RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep};
+use tokio::sync::{SetOnce, watch};
 use tokio::task::spawn_blocking;
 use tracing::info;
+
+/// Maximum number of addresses in a plan. It exceeds the size of any two clusters.
+const ADDRESSES_MAX: usize = 128;
+
+/// How far a restore has come at this incarnation.
+#[derive(Debug, Default)]
+pub(crate) struct Orders {
+    prepared: watch::Sender<Option<RestoreOrder>>,
+    /// Set once this incarnation must give way to the restored one.
+    pub(crate) committed: SetOnce<RestoreOrder>,
+}
+
+impl Orders {
+    /// Commits the prepared order if it creates `cluster`, and returns whether it does.
+    pub(crate) fn commit(&self, cluster: ClusterId) -> bool {
+        let prepared = self.prepared.borrow().clone();
+        let Some(order) = prepared.filter(|order| order.plan.cluster == cluster) else {
+            return false;
+        };
+        if self.committed.set(order).is_ok() {
+            info!(target: "audit", user = ?ROOT, "audit: restore");
+        }
+        true
+    }
+}
 
 /// Takes a step of a restore. The caller must be [authorized](super::init::authorize).
 ///
 /// # Errors
-/// A clause that says why not.
-pub(super) async fn step(api: &Api, step: RestoreStep) -> Result<(), String> {
-    let options = &api.settings.options;
-    let status = api.inbox.call(Caller::Node, Request::Status).await;
-    if !matches!(status, Ok(Reply::Status(status)) if status.last_index == Index(0)) {
-        return Err(format!("node {} has data", options.id));
-    }
-    let addresses = match &options.mode {
-        BootstrapMode::Cluster(all) if options.no_bootstrap && options.is_initial_member() => all,
-        _ => return Err(format!("node {} is not an initial member that waits", options.id)),
-    };
-    let (dir, node) = (options.data_dir.clone(), options.id);
+/// Why the node declines.
+pub(super) async fn step(api: &Api, step: RestoreStep) -> Result<(), RestoreRefusal> {
+    let status = waiting_status(api).await?;
+    let dir = api.settings.options.data_dir.clone();
+    let node = status.node;
+    let discarded =
+        || RestoreRefusal::NotYet(format!("node {node} lacks the backup, and its log says why"));
     match step {
+        RestoreStep::Check(plan) => check(api, &status, &plan).await,
         RestoreStep::Upload { offset, data } => {
             let written = spawn_blocking(move || upload::write(&dir, offset, &data)).await;
-            let written = written.unwrap_or_else(|error| Err(error.into()));
-            written.map_err(|error| format!("node {node} cannot store the backup ({error})"))
+            written.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+                RestoreRefusal::NotYet(format!("node {node} cannot store the backup ({error})"))
+            })
         }
-        RestoreStep::Order(_) if !upload::exists(&dir) => {
-            Err(format!("node {node} has discarded the backup, and its log says why"))
-        }
-        RestoreStep::Order(order) => {
-            check_other_members(api, addresses, &order).await?;
-            info!(target: "audit", user = ?ROOT, "audit: restore");
-            let _ = api.restore_order.set(order);
+        RestoreStep::Prepare(_) if !upload::exists(&dir) => Err(discarded()),
+        RestoreStep::Prepare(order) => {
+            api.restore_orders.prepared.send_replace(None);
+            check(api, &status, &order.plan).await?;
+            api.restore_orders.prepared.send_replace(Some(*order));
             Ok(())
+        }
+        RestoreStep::Commit(cluster) => {
+            api.restore_orders.commit(cluster).then_some(()).ok_or_else(discarded)
         }
     }
 }
 
-/// Every other initial member must respond, because the client may have left out the one that has
-/// the cluster's data. It must be empty, or have carried out the same order and nothing since.
-async fn check_other_members(
+/// The status of a node that is empty, and neither creates a cluster nor is being resynced.
+async fn waiting_status(api: &Api) -> Result<Box<Status>, RestoreRefusal> {
+    let node = api.settings.options.id;
+    let Ok(Reply::Status(status)) = api.inbox.call(Caller::Node, Request::Status).await else {
+        return Err(RestoreRefusal::NotYet(format!("node {node} is restarting")));
+    };
+    if status.last_index > Index(0) || status.leader.is_some() {
+        // The client sees for itself whether that cluster is the one that it restores.
+        Err(RestoreRefusal::NotYet(format!("node {node} has found a cluster")))
+    } else if !status.configuration.members.is_empty() {
+        Err(RestoreRefusal::Impossible(format!(
+            "node {node} is about to create an empty cluster; start all nodes with --no-bootstrap \
+             or --archive and with empty data directories, or use raft-kv restore"
+        )))
+    } else {
+        Ok(status)
+    }
+}
+
+/// Checks that the plan fits this node's settings, and that it discards no node's data.
+async fn check(api: &Api, status: &Status, plan: &RestorePlan) -> Result<(), RestoreRefusal> {
+    let options = &api.settings.options;
+    let node = options.id;
+    let is_listed =
+        plan.members.iter().any(|member| member.id == node && member.address == options.address);
+    if !is_listed
+        || !plan.cluster.has_same_addresses(api.settings.identity.cluster)
+        || plan.members.len() + plan.source_members.len() > ADDRESSES_MAX
+    {
+        return Err(RestoreRefusal::Impossible(format!(
+            "node {node} was set up for another cluster than the other nodes; check --cluster, and \
+             the nodes' settings"
+        )));
+    }
+    let initial_members = match &options.mode {
+        BootstrapMode::Cluster(addresses) => addresses.as_slice(),
+        BootstrapMode::Join(_) | BootstrapMode::ByAddress(_) => &[],
+    };
+    check_other_nodes(api, status, plan, initial_members).await?;
+    // The client may have left out the member that has the data, which is down at the moment.
+    let is_own_backup = plan.source.has_same_addresses(plan.cluster);
+    let has_left = |address: &String| is_own_backup && !plan.source_members.contains(address);
+    let is_forgotten = |address: &&String| {
+        !is_planned(plan, address) && !has_left(address) && !plan.abandoned.contains(address)
+    };
+    initial_members.iter().find(is_forgotten).map_or(Ok(()), |address| {
+        Err(RestoreRefusal::Impossible(format!(
+            "the initial member at {address} is not among the nodes to restore, and may have newer \
+             data; start it and add it to --cluster, or, if it has been replaced or is gone for \
+             good, add --without {address}"
+        )))
+    })
+}
+
+/// Asks every node that may have the cluster's data: the initial members, those of the backup, and
+/// any node that has made contact, such as a member that joined later.
+async fn check_other_nodes(
     api: &Api,
-    addresses: &[String],
-    order: &RestoreOrder,
-) -> Result<(), String> {
-    let (options, connect) = (&api.settings.options, &api.settings.tls.connect_options());
-    let restored = options.cluster_id(addresses).restored(order.seed);
-    let checks = addresses.iter().filter(|it| **it != options.address).map(async |address| {
-        let (welcome, status) = raft_kv_client::status(address, connect, PROBE_TIMEOUT)
-            .await
-            .map_err(|error| format!("the node at {address} is silent ({})", error.reason()))?;
-        let is_fresh = welcome.cluster == restored
-            && status.configuration.cluster_incarnation == Incarnation::UNKNOWN;
-        let is_free = is_fresh || status.last_index == Index(0);
-        is_free.then_some(()).ok_or_else(|| format!("the node at {address} has data"))
-    });
-    try_join_all(checks).await.map(drop)
+    status: &Status,
+    plan: &RestorePlan,
+    initial_members: &[String],
+) -> Result<(), RestoreRefusal> {
+    let fencing = &api.transport.fencing;
+    let mut addresses = fencing.contacts();
+    addresses.extend(plan.members.iter().map(|member| member.address.clone()));
+    addresses.extend(initial_members.iter().chain(&plan.source_members).cloned());
+    addresses.remove(&api.settings.options.address);
+    let own = fencing.announcement(status);
+    let exchanges = addresses.iter().map(|address| exchange(address, &api.settings.tls, &own));
+    let responses = join_all(exchanges).await;
+
+    let mut survivors = Vec::new();
+    let mut obstacle = None;
+    for (address, response) in addresses.iter().zip(responses) {
+        match response.map(|response| response.announcement) {
+            None if is_planned(plan, address) => {
+                obstacle = Some(format!("node {} cannot reach {address}", own.node));
+            }
+            // An interrupted run has restored it, and nothing has happened there since.
+            Some(other)
+                if other.cluster == plan.cluster && other.incarnation == Incarnation::UNKNOWN => {}
+            Some(other) if other.cluster == plan.cluster && other.has_leader => {
+                obstacle = Some("the restored cluster is resyncing a node".to_owned());
+            }
+            Some(other) if other.has_data && is_affected(plan, address, &other) => {
+                survivors.push((other.node, other.address));
+            }
+            _ => {}
+        }
+    }
+    if !survivors.is_empty() {
+        return Err(RestoreRefusal::HasData(survivors));
+    }
+    obstacle.map_or(Ok(()), |reason| Err(RestoreRefusal::NotYet(reason)))
+}
+
+/// Whether the new cluster would take the place of the node at `address`. The source of a drill
+/// shares no address with it, and may go on.
+fn is_affected(plan: &RestorePlan, address: &str, other: &Announcement) -> bool {
+    is_planned(plan, address) || other.members.iter().any(|member| is_planned(plan, member))
+}
+
+fn is_planned(plan: &RestorePlan, address: &str) -> bool {
+    plan.members.iter().any(|member| member.address == address)
 }

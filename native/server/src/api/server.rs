@@ -108,7 +108,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
 
 /// The first byte that a TLS client sends: the type of a handshake record.
-const TLS_HANDSHAKE: u8 = 22;
+pub(super) const TLS_HANDSHAKE: u8 = 22;
 
 /// The first bytes of HTTP/2's preface, which begin no method of HTTP/1.
 const HTTP2_START: [u8; 3] = *b"PRI";

@@ -6,7 +6,7 @@
 //! | empty, and unlisted or with `--no-bootstrap` | a new incarnation that waits to be added |
 //! | without a log, after `raft-kv init` | an initial member, even with `--no-bootstrap` |
 //! | without a log, among restored members | a new incarnation that waits to be admitted |
-//! | marked as [superseded] or [diverged] | the start is refused |
+//! | marked as [superseded], [replaced] or [diverged] | the start is refused |
 //! | recorded with another name or cluster token | the start is refused |
 //! | etcd's | [converted](etcd_directory) with etcd's flags, or else refused |
 //! | intact, with `--force-new-cluster` | the only member of a [new cluster](force) |
@@ -18,11 +18,13 @@
 
 use crate::error::NodeError;
 use crate::identity::{Identity, Origin, random};
-use crate::node::{by_address, force, restored};
+use crate::node::standby::Standby;
+use crate::node::{by_address, fencing, force, restored};
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
+use crate::settings::Tls;
 use crate::storage::startup::labels::Labels;
 use crate::storage::startup::recovery::{self, Content, Inspected, Opened};
-use crate::storage::startup::{diverged, etcd_directory, forced, superseded, wal_dir};
+use crate::storage::startup::{diverged, etcd_directory, forced, replaced, superseded, wal_dir};
 use crate::storage::transfer::replace;
 use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
@@ -89,22 +91,28 @@ struct KnownCluster {
 /// # Errors
 /// The directory is unusable or belongs to another node or cluster, the node's id or address is in
 /// use, or no `--join` address responds.
-pub(crate) async fn bootstrap(
+pub(super) async fn bootstrap(
     options: &NodeOptions,
-    connect: &ConnectOptions,
+    tls: &Tls,
+    standby: &mut Standby<'_>,
     data_loss: Option<&DataLoss>,
     is_marked: bool,
 ) -> Result<Bootstrapped, NodeError> {
+    let connect = &tls.connect_options();
     replace::settle(&options.data_dir)?;
     superseded::check(&options.data_dir)?;
     diverged::check(&options.data_dir)?;
+    check_replaced(options, connect).await?;
     let (mut is_forced, mut wal_dir) = (false, None);
     if let BootstrapMode::ByAddress(initial) = &options.mode {
-        etcd_directory::convert(options, initial)?;
+        if etcd_directory::needs_conversion(&options.data_dir) {
+            let progress = standby.begin("converting the data of etcd")?;
+            etcd_directory::convert(options, initial, &progress)?;
+        }
         (is_forced, wal_dir) = (initial.is_forced, initial.wal_dir.clone());
         wal_dir.iter().try_for_each(|it| wal_dir::follow(&options.data_dir, it))?;
         if is_forced && data_loss.is_none() {
-            force::new_cluster(options, initial.is_address_given, connect).await?;
+            force::new_cluster(options, initial.is_address_given, connect, standby).await?;
         }
     }
     let inspected = recovery::inspect(&options.data_dir)?.with_wal_dir(wal_dir.clone());
@@ -121,15 +129,7 @@ pub(crate) async fn bootstrap(
     inspected.check_owner(options.id, expected_cluster)?;
     let known = KnownCluster::discover(options, connect, &inspected).await?;
     inspected.check_owner(options.id, Some(known.cluster))?;
-    if let (Content::Intact(_), BootstrapMode::Join(addresses)) =
-        (&inspected.content, &options.mode)
-    {
-        // Reject a --join for another cluster, or the node would silently rejoin its old one.
-        let responding = cluster_ids(addresses, connect).await;
-        if !responding.contains(&known.cluster) {
-            inspected.check_owner(options.id, responding.first().copied())?;
-        }
-    }
+    check_join(options, tls, &inspected).await?;
 
     let mut peers = known.members;
     peers.retain(|(id, address)| *id != options.id && *address != options.address);
@@ -165,6 +165,12 @@ pub(crate) async fn bootstrap(
         }
         let is_welcome = responses.iter().any(Result::is_ok);
         let rejections: Vec<Error> = responses.into_iter().filter_map(Result::err).collect();
+        if rejections.iter().any(|error| matches!(error, Error::ClusterMismatch { .. })) {
+            let may_bootstrap = is_marked || !options.no_bootstrap;
+            let others = &known.addresses;
+            fencing::check_at_startup(options, tls, &inspected, &identity, may_bootstrap, others)
+                .await?;
+        }
         let is_stale = |error: &Error| matches!(error, Error::OlderCopy { .. });
         let is_taken = |error: &&Error| matches!(error, Error::NodeTaken { .. });
         // A peer of another version cannot tell us whether a cluster already exists.
@@ -208,20 +214,21 @@ pub(crate) async fn bootstrap(
         }
     };
     let path = options.data_dir.display().to_string();
+    let joining = restored.map(|cluster| {
+        format!(
+            "data directory {path} is empty, and the other members were restored from a backup; \
+             joining cluster {cluster} without a vote until the node has caught up"
+        )
+    });
     let (opened, warning) = match data_loss {
-        None => {
-            let warning = restored.map(|cluster| {
-                format!(
-                    "data directory {path} is empty, and the other members were restored from a \
-                     backup; joining cluster {cluster} without a vote until the node has caught up"
-                )
-            });
-            (inspected.open(identity)?, warning)
+        None => (inspected.open(identity)?, joining),
+        Some(_) if joining.is_some() && inspected.has_no_log() => {
+            (inspected.quarantine_and_open(identity)?, joining)
         }
         Some(reason) => {
             let warning = format!(
                 "data directory {path} is unusable: {reason}; its files are quarantined as \
-                 corrupt-*, and the node will catch up from the leader"
+                 corrupt-*, and the node will catch up if the other members have a leader"
             );
             (inspected.quarantine_and_open(identity)?, Some(warning))
         }
@@ -237,6 +244,45 @@ pub(crate) async fn bootstrap(
         addresses: known.addresses,
         warning,
     })
+}
+
+/// Refuses a directory that is marked as replaced. A node without data was only kept from creating
+/// a cluster, so it may still join one that is running.
+async fn check_replaced(options: &NodeOptions, connect: &ConnectOptions) -> Result<(), NodeError> {
+    let Err(refusal) = replaced::check(&options.data_dir) else { return Ok(()) };
+    let inspected = recovery::inspect(&options.data_dir)?;
+    if inspected.has_no_log()
+        && let Ok(resolved) = by_address::resolve(options, connect, &inspected).await
+        && matches!(resolved.mode, BootstrapMode::Join(_))
+    {
+        return replaced::clear(&options.data_dir);
+    }
+    Err(refusal)
+}
+
+/// Rejects a `--join` for another cluster, or the node would silently rejoin its old one.
+async fn check_join(
+    options: &NodeOptions,
+    tls: &Tls,
+    inspected: &Inspected,
+) -> Result<(), NodeError> {
+    let (Content::Intact(recovered), BootstrapMode::Join(addresses)) =
+        (&inspected.content, &options.mode)
+    else {
+        return Ok(());
+    };
+    let identity = &recovered.identity;
+    let responding = cluster_ids(addresses, &tls.connect_options()).await;
+    if responding.is_empty() || responding.contains(&identity.cluster) {
+        return Ok(());
+    }
+    fencing::check_at_startup(options, tls, inspected, identity, false, addresses).await?;
+    // This node may be the first of its cluster to have been restored.
+    let is_related = responding.iter().any(|other| other.has_same_addresses(identity.cluster));
+    if is_related && !inspected.has_no_log() {
+        return Ok(());
+    }
+    inspected.check_owner(options.id, responding.first().copied())
 }
 
 impl KnownCluster {

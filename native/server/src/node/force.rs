@@ -1,13 +1,14 @@
 //! etcd's `--force-new-cluster`: a survivor of a lost quorum becomes a cluster of its own.
 //!
 //! The node exports its own directory and restores the result in its place. The new cluster has
-//! another ID, so the old members are refused if they return. The revision is raised, because they
-//! may have had later ones.
+//! another ID, and [stops](raft_kv_core::fencing) the old members if they return. The revision is
+//! raised, because they may have had later ones.
 //!
 //! The flag acts only at the first start that has it. If it stays in a unit file, it would
 //! otherwise split the cluster at the first restart after other members have been added.
 
 use super::bootstrap::JOIN_TIMEOUT;
+use super::standby::Standby;
 use crate::error::NodeError;
 use crate::identity::{Identity, random};
 use crate::options::NodeOptions;
@@ -16,7 +17,7 @@ use crate::storage::startup::labels::Labels;
 use crate::storage::startup::recovery::{self, Content};
 use crate::storage::transfer::{export, replace};
 use futures_util::future::join_all;
-use raft_kv_backup::{Checksum, Progress, REVISION_BUMP};
+use raft_kv_backup::{Checksum, REVISION_BUMP, numbered_members};
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::Configuration;
@@ -30,6 +31,7 @@ pub(super) async fn new_cluster(
     options: &NodeOptions,
     is_address_given: bool,
     connect: &ConnectOptions,
+    standby: &mut Standby<'_>,
 ) -> Result<(), NodeError> {
     let (dir, marker) = (&options.data_dir, forced::marker(&options.data_dir));
     let inspected = recovery::inspect(dir)?;
@@ -65,16 +67,17 @@ pub(super) async fn new_cluster(
     let addresses = [stored.map_or(&options.address, |member| &member.address).clone()];
     drop(inspected);
 
-    let progress = Progress::new(false);
+    let progress = standby.begin("forcing a new cluster")?;
     let (_, backup) = export::read(dir, false, &progress)?;
     let revision = backup.snapshot.store.revision();
     // No other node has to arrive at the same cluster ID.
     let mut seed = Checksum([0; _]);
     seed.0[..8].copy_from_slice(&random()?.to_le_bytes());
-    let (cluster, snapshot) = backup
-        .restore(seed, &addresses, options.cluster_id(&addresses), REVISION_BUMP)
+    let restored = backup
+        .restore(seed, &numbered_members(&addresses), options.cluster_id(&addresses), REVISION_BUMP)
         .ok_or_else(|| NodeError::other("the revision is too high to be raised".to_owned()))?;
-    let aside = replace::replace(dir, cluster, NodeId(1), snapshot, &progress)?;
+    let cluster = restored.id;
+    let aside = replace::replace(dir, restored, NodeId(1), &progress)?;
     warn!(
         "--force-new-cluster: this member is now the only one of cluster {cluster}, with its data \
          of revision {revision}; writes that had not reached it are lost, and the old files are in \

@@ -22,6 +22,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// node started with the marker.
 pub(super) async fn requested(settings: &Settings, view: &ReplicaView, was_marked: bool) {
     let (options, is_waiting) = (&settings.options, settings.awaits_init);
+    if settings.has_quarantined_data && view.known_commit().0 == 0 {
+        warn!(
+            "keep the corrupt-* files in {0}; if no leader resyncs this node, they may be the last \
+             copy of the data, and raft-kv export --salvage --data-dir {0} FILE rescues it",
+            options.data_dir.display()
+        );
+    }
     if is_waiting {
         let (source, flag) = options.archive.as_ref().map_or(("BACKUP", ""), |it| (it, " --empty"));
         info!(

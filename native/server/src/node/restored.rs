@@ -4,6 +4,7 @@
 //! data, or was not restored, learns the ID from its peers. It then waits to be admitted like any
 //! other new incarnation, and neither votes nor bootstraps a cluster of its own.
 
+use crate::api::restore::Orders;
 use crate::inbox::Inbox;
 use crate::node::bootstrap::cluster_ids;
 use crate::options::{BootstrapMode, NodeOptions};
@@ -67,17 +68,22 @@ pub(super) async fn ask_members(
 }
 
 /// Resolves when a member of a restored cluster dials this node while its log is empty. That
-/// happens if the node started first.
+/// happens if the node started first. If the node is prepared to restore that very cluster, it
+/// commits its order instead, which the client was about to do.
 pub(super) async fn dialed_by(
     settings: &Settings,
     transport: &Transport,
     inbox: &Inbox,
+    orders: &Orders,
 ) -> ClusterId {
     let options = &settings.options;
     let mut rejected = transport.cluster_of_peer.subscribe();
-    while !is_restored(settings.identity.cluster, options) && rejected.changed().await.is_ok() {
+    while rejected.changed().await.is_ok() {
         let cluster = *rejected.borrow_and_update();
-        if is_restored(cluster, options) {
+        if orders.commit(cluster) {
+            break;
+        } else if is_restored(cluster, options) && !is_restored(settings.identity.cluster, options)
+        {
             match inbox.call(Caller::Node, Request::Status).await {
                 Ok(Reply::Status(status)) if status.last_index == Index(0) => return cluster,
                 Ok(_) => break,

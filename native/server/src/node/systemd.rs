@@ -6,6 +6,7 @@
 //! recovering. A restart in a healthy cluster still returns only when the node has caught up, and
 //! the status text tells the two cases apart.
 
+use crate::api::standby::Activity;
 use crate::inbox::Inbox;
 use raft_kv_core::api::Caller;
 use raft_kv_core::raft::NotReady;
@@ -29,7 +30,6 @@ const EXTENSION_US: u32 = 60_000_000;
 /// Reports on `node` for as long as it is polled. Never resolves.
 pub(super) async fn report(inbox: &Inbox) -> Infallible {
     let watchdog = sd_notify::watchdog_enabled();
-    let interval = watchdog.map_or(REPORT_INTERVAL, |timeout| REPORT_INTERVAL.min(timeout / 2));
     let grace = STARTUP_TIMEOUTS * inbox.timing().election_timeout_max;
     let mut reporter = Reporter { grace, waiting_since: Some(Instant::now()), text: String::new() };
     loop {
@@ -40,8 +40,26 @@ pub(super) async fn report(inbox: &Inbox) -> Infallible {
             lines.extend(reporter.lines(Instant::now(), &status.not_ready, describe(&status)));
         }
         send(lines).await;
-        sleep(interval).await;
+        sleep(report_interval(watchdog)).await;
     }
+}
+
+/// Reports on a node that has no replica yet, for as long as it is polled. Each report also
+/// postpones the start timeout.
+pub(super) async fn report_activity(activity: Activity) {
+    let watchdog = sd_notify::watchdog_enabled();
+    loop {
+        let text = format!("not ready: {activity}");
+        let states = [NotifyState::Status(&text), NotifyState::ExtendTimeoutUsec(EXTENSION_US)];
+        let mut lines = Vec::from_iter(states.iter().map(ToString::to_string));
+        lines.extend(watchdog.map(|_| NotifyState::Watchdog.to_string()));
+        send(lines).await;
+        sleep(report_interval(watchdog)).await;
+    }
+}
+
+fn report_interval(watchdog: Option<Duration>) -> Duration {
+    watchdog.map_or(REPORT_INTERVAL, |timeout| REPORT_INTERVAL.min(timeout / 2))
 }
 
 /// Reports that the node is shutting down.

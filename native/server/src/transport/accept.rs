@@ -2,12 +2,12 @@
 
 use crate::budget::meter;
 use crate::inbox::Inbound;
-use crate::transport::Transport;
-use crate::transport::authenticate::check_peer;
-use crate::transport::handshake::receive_hello;
+use crate::transport::authenticate::{check_peer, is_peer_at};
+use crate::transport::handshake::{expect_hello, receive_first_frame};
 use crate::transport::links::{Connection, json_error};
+use crate::transport::{Transport, announce};
 use raft_kv_core::error::Error;
-use raft_kv_core::wire::{Hello, VERSION, VERSION_MIN};
+use raft_kv_core::wire::{Frame, Hello, VERSION, VERSION_MIN};
 use raft_kv_net::address::Address;
 use raft_kv_net::tls::{NodeTls, RemoteCertificate, TrustWatch};
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket};
@@ -25,7 +25,12 @@ pub(crate) async fn serve_peer(
     let certificate = socket.get_ref().connection().remote_certificate();
     // Reading the hello checks the certificate again, so no revocation can slip in between.
     let trust = transport.settings.tls.peers.as_deref().map(NodeTls::watch_trust);
-    let received = receive_hello(&mut socket).await;
+    let received = match receive_first_frame(&mut socket).await {
+        Ok((Frame::Announce(other), Encoding::Binary)) => {
+            return announce::respond(&transport, socket, *other, certificate).await;
+        }
+        first => first.and_then(expect_hello),
+    };
     let claimed = received.as_ref().ok().and_then(|(hello, _)| hello.peer.clone());
     let error = match received {
         Ok((hello @ Hello { version, .. }, Encoding::Binary)) => {
@@ -58,10 +63,12 @@ pub(crate) async fn serve_peer(
             transport.rejected_cluster.send_replace(cluster);
         }
         websocket::close_with_error(socket, Encoding::Binary, error).await;
+        let Some((cluster, peer)) = other.zip(claimed) else { return };
+        if is_peer_at(&transport, &peer.address, certificate.as_ref()).await {
+            transport.fencing.report(|fence| fence.on_mismatch(&peer.address));
+        }
         // An empty node may join that cluster, so a client must not be able to name one.
-        if let Some((cluster, peer)) = other.zip(claimed)
-            && check_peer(&transport, &peer, certificate).await.is_ok()
-        {
+        if check_peer(&transport, &peer, certificate).await.is_ok() {
             transport.cluster_of_peer.send_replace(cluster);
         }
     }

@@ -8,6 +8,7 @@
 //! not know yet. It then asks the members that it knows. Those may all be down, so an unknown node
 //! is also accepted if the CA has marked its certificate with the organizational unit of nodes.
 
+use crate::settings::Tls;
 use crate::transport::Transport;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{SinkExt as _, StreamExt as _};
@@ -17,6 +18,7 @@ use raft_kv_core::id::{NodeId, Process};
 use raft_kv_core::link::{ConnectionId, Failure};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::wire::{Frame, Hello, PeerId};
+use raft_kv_net::address::Address;
 use raft_kv_net::tls::{RemoteCertificate, TrustWatch};
 use raft_kv_net::websocket::{self, Encoding, Socket};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,11 +40,7 @@ pub(crate) async fn check_peer(
     peer: &PeerId,
     certificate: Option<RemoteCertificate>,
 ) -> Result<(), Error> {
-    let Some(tls) = &transport.settings.tls.peers else { return Ok(()) };
-    if !transport.settings.tls.is_required_of_peers()
-        || !transport.settings.options.admission.checks_peer_hosts
-        || certificate.as_ref().is_some_and(|it| tls.is_peer_without_host(it))
-    {
+    if !must_prove_host(transport, certificate.as_ref()) {
         return Ok(());
     }
     let PeerId { node: id, address, .. } = peer;
@@ -64,6 +62,43 @@ pub(crate) async fn check_peer(
         "no known configuration lists node {id} at a host of its certificate; add the node with \
          raft-cli member add, or check its --id and its certificate"
     ))
+}
+
+/// Whether the remote side of an inbound connection may speak as the peer at `address`, in any
+/// cluster. Two clusters can give a node different IDs, so only the hosts are compared.
+pub(super) async fn is_peer_at(
+    transport: &Transport,
+    address: &str,
+    certificate: Option<&RemoteCertificate>,
+) -> bool {
+    if address.parse::<Address>().is_err() {
+        return false;
+    } else if !must_prove_host(transport, certificate) {
+        return true;
+    }
+    let Some(certificate) = certificate.filter(|remote| remote.is_valid_at(address)) else {
+        return false;
+    };
+    certificate.has_node_unit()
+        || known_members(transport).await.values().any(|known| certificate.is_valid_at(known))
+}
+
+/// Whether an inbound peer's certificate must name its host. The gate has checked its key usages.
+fn must_prove_host(transport: &Transport, certificate: Option<&RemoteCertificate>) -> bool {
+    let Some(tls) = &transport.settings.tls.peers else { return false };
+    transport.settings.tls.is_required_of_peers()
+        && transport.settings.options.admission.checks_peer_hosts
+        && !certificate.is_some_and(|remote| tls.is_peer_without_host(remote))
+}
+
+/// Whether the node that was dialed on `socket` has proved with its certificate alone that it may
+/// speak as a peer. TLS has verified its host.
+pub(super) fn is_dialed_peer(tls: &Tls, socket: &Socket) -> bool {
+    let Some(peers) = tls.peers.as_ref().filter(|_| tls.is_required_of_peers()) else {
+        return true;
+    };
+    let certificate = socket.get_ref().connection().remote_certificate();
+    certificate.is_some_and(|certificate| peers.may_be_dialed_peer(&certificate))
 }
 
 /// The process of each peer that has last dialed this node with a peer's certificate. A proof ends
@@ -100,17 +135,7 @@ pub(super) async fn check_dialed(
     id: ConnectionId,
     socket: &mut Socket,
 ) -> Result<(), Failure> {
-    let Some(tls) = transport
-        .settings
-        .tls
-        .peers
-        .as_ref()
-        .filter(|_| transport.settings.tls.is_required_of_peers())
-    else {
-        return Ok(());
-    };
-    let certificate = socket.get_ref().connection().remote_certificate();
-    if certificate.is_some_and(|certificate| tls.may_be_dialed_peer(&certificate)) {
+    if is_dialed_peer(&transport.settings.tls, socket) {
         return Ok(());
     }
     let closed = || Failure::Network("connection closed".to_owned());

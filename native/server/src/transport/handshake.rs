@@ -43,16 +43,35 @@ pub(crate) fn introduction(
 pub(crate) async fn receive_hello(
     socket: &mut Socket,
 ) -> Result<(Hello, Encoding), ConnectionError> {
+    receive_first_frame(socket).await.and_then(expect_hello)
+}
+
+/// Reads the first frame on an accepted connection.
+///
+/// # Errors
+/// None arrives in time.
+pub(super) async fn receive_first_frame(
+    socket: &mut Socket,
+) -> Result<(Frame, Encoding), ConnectionError> {
     websocket::set_read_limit(socket, Some(HELLO_BYTES_MAX));
     let first = timeout(HANDSHAKE_TIMEOUT, websocket::next_frame(socket)).await;
     websocket::set_read_limit(socket, None);
-    let reason = match first {
-        Ok(Ok((Frame::Hello(hello), encoding))) => return Ok((hello, encoding)),
-        Ok(Err(error)) => return Err(error),
-        Ok(Ok(_)) => "unexpected first frame; send a hello first",
-        Err(_) => "handshake timed out; send a hello within 5 seconds",
+    let reason = "handshake timed out; send a hello within 5 seconds";
+    first.unwrap_or_else(|_| Err(ConnectionError::Protocol(invalid(reason))))
+}
+
+/// Takes the hello out of a connection's first frame.
+///
+/// # Errors
+/// The frame is of another kind.
+pub(super) fn expect_hello(
+    (frame, encoding): (Frame, Encoding),
+) -> Result<(Hello, Encoding), ConnectionError> {
+    let Frame::Hello(hello) = frame else {
+        let reason = "unexpected first frame; send a hello first";
+        return Err(ConnectionError::Protocol(invalid(reason)));
     };
-    Err(ConnectionError::Protocol(invalid(reason)))
+    Ok((hello, encoding))
 }
 
 impl Transport {

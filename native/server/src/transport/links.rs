@@ -7,6 +7,7 @@
 use crate::inbox::{Inbound, Inbox};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
+use crate::transport::announce::Fencing;
 use crate::transport::authenticate::Proofs;
 use crate::transport::dial;
 use crate::transport::handshake::introduction;
@@ -50,6 +51,7 @@ pub(crate) struct Transport {
     /// Notified when there are inputs for the driver, or the deadline may have moved up.
     changed: Notify,
     pub(crate) resolver: Resolver,
+    pub(crate) fencing: Fencing,
     pub(super) proofs: Proofs,
     pub(super) settings: Arc<Settings>,
     pub(super) view: Arc<ReplicaView>,
@@ -109,6 +111,7 @@ impl Transport {
             clock,
             changed: Notify::new(),
             resolver: Resolver::default(),
+            fencing: Fencing::new(settings.fence.clone()),
             proofs: Proofs::default(),
             settings,
             view,
@@ -159,8 +162,7 @@ impl Transport {
                     let _ = tasks.remove(&id).map(|task| task.close.send(goodbye));
                 }
                 Output::Linked(peer) => {
-                    info!(node = %peer.node, address = %peer.address, "connected to peer");
-                    self.metrics.peers.on_linked(peer.node);
+                    self.report_link(&peer);
                     inputs.push(Inbound::PeerProcess(peer));
                 }
                 Output::Unlinked(node, failure) => self.report_failure(node, failure),
@@ -179,8 +181,23 @@ impl Transport {
         result
     }
 
+    fn report_link(&self, peer: &PeerId) {
+        info!(node = %peer.node, address = %peer.address, "connected to peer");
+        if self.settings.runs_as_etcd {
+            // Bitnami's entry point reads the log until it finds this line of etcd.
+            info!(node = %peer.node, "established TCP streaming connection with remote peer");
+        }
+        self.metrics.peers.on_linked(peer.node);
+        self.fencing.report(|fence| fence.on_linked(&peer.address));
+    }
+
     /// Logs each outage once, rather than every failed dial.
     fn report_failure(&self, node: NodeId, failure: Failure) {
+        if matches!(failure, Failure::Rejected(Error::ClusterMismatch { .. }))
+            && let Some(address) = self.resolver.address_of(node)
+        {
+            self.fencing.report(|fence| fence.on_mismatch(&address));
+        }
         if self.metrics.peers.on_unlinked(node, &failure) {
             let address = self.resolver.address_of(node);
             warn!(%node, address, reason = failure.to_string(), "no connection to peer; retrying");

@@ -85,7 +85,7 @@ pub(super) fn or_rejection(result: Result<HttpResponse, Error>) -> HttpResponse 
     result.unwrap_or_else(|error| rejection(&error))
 }
 
-pub(super) fn error_response(status: StatusCode, code: &str, message: &str) -> HttpResponse {
+pub(crate) fn error_response(status: StatusCode, code: &str, message: &str) -> HttpResponse {
     let message = format!("{message:.MESSAGE_CHARS_MAX$}");
     json(status, &serde_json::json!({ "error": { "code": code, "message": message } }))
 }

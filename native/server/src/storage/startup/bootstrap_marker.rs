@@ -8,6 +8,7 @@ use crate::identity::Identity;
 use crate::storage::files::datadir::{DataDir, create_empty, create_private, io_error};
 use crate::storage::files::layout;
 use crate::storage::files::name::IDENTITY;
+use crate::storage::startup::quarantine;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -30,6 +31,16 @@ pub(crate) fn restore_first(url: &str) -> String {
     )
 }
 
+/// The message for an operator who would give up the quarantined data in `dir`.
+pub(crate) fn salvage_first(dir: &Path) -> String {
+    format!(
+        "the corrupt-* files in {0} may be the last copy of the data; stop that node and run \
+         raft-kv export --salvage --data-dir {0} FILE, or, for a new cluster without any data, run \
+         init with --empty",
+        dir.display()
+    )
+}
+
 /// Records the archive of a node that waits for a cluster, or that it has none or does not wait.
 pub(crate) fn record_archive(dir: &DataDir, url: Option<&String>) {
     let file = dir.path().join(ARCHIVE);
@@ -45,7 +56,8 @@ pub(crate) fn record_archive(dir: &DataDir, url: Option<&String>) {
 /// if the directory already has a log.
 ///
 /// # Errors
-/// The directory cannot be read or written, or its node has an archive, unless `ignores_archive`.
+/// The directory cannot be read or written, or it has quarantined data or its node an archive,
+/// unless `ignores_archive`.
 pub fn create(dir: &Path, ignores_archive: bool) -> Result<bool, NodeError> {
     create_empty(dir)?;
     match fs::read_to_string(layout::member(dir).join(IDENTITY)) {
@@ -56,6 +68,9 @@ pub fn create(dir: &Path, ignores_archive: bool) -> Result<bool, NodeError> {
     }
     if !ignores_archive && let Ok(url) = fs::read_to_string(layout::member(dir).join(ARCHIVE)) {
         return Err(NodeError::options(restore_first(&url)));
+    }
+    if !ignores_archive && quarantine::has_data(dir) {
+        return Err(NodeError::options(salvage_first(dir)));
     }
     let created = create_private(&dir.join(MARKER)).and_then(|mut file| {
         file.write_all(if ignores_archive { EMPTY.as_bytes() } else { b"" })?;

@@ -12,7 +12,7 @@ use crate::storage::files::layout::{self, SNAP, WAL, member};
 use crate::storage::files::name::{IDENTITY, own_files};
 use crate::storage::startup::wal_dir;
 use crate::storage::transfer::import;
-use raft_kv_backup::{EtcdDirectory, EtcdMember, Progress};
+use raft_kv_backup::{EtcdDirectory, EtcdMember, Progress, numbered_members};
 use raft_kv_core::id::NodeId;
 use raft_kv_net::address::{Addresses, Url};
 use std::path::Path;
@@ -46,16 +46,22 @@ fn has_entries(dir: &Path) -> bool {
         .is_ok_and(|mut all| all.any(|entry| !entry.is_ok_and(|entry| wal_dir::is_folder(&entry))))
 }
 
-/// Converts the data directory of `options`, if it is etcd's. The revision and the history stay.
+/// Whether the data directory `root` has etcd's files, so that a start must [`convert`] it.
+pub(crate) fn needs_conversion(root: &Path) -> bool {
+    is_etcds(&member(root))
+}
+
+/// Converts the data directory of `options`, which is etcd's. The revision and the history stay.
 ///
 /// # Errors
 /// It cannot be converted, and is left unchanged, or it cannot be written.
-pub(crate) fn convert(options: &NodeOptions, initial: &InitialCluster) -> Result<(), NodeError> {
+pub(crate) fn convert(
+    options: &NodeOptions,
+    initial: &InitialCluster,
+    progress: &Progress,
+) -> Result<(), NodeError> {
     let root = &options.data_dir;
     let files = member(&options.data_dir);
-    if !is_etcds(&files) {
-        return Ok(());
-    }
     let failed = |error| io_error("write to", root, &error);
     let dir = DataDir::lock(root)?;
     layout::check(root)?;
@@ -76,10 +82,10 @@ pub(crate) fn convert(options: &NodeOptions, initial: &InitialCluster) -> Result
     let (node, addresses) = members(&etcd.members, &options.address)
         .map_err(|reason| refusal(root, &format!("its members are unusable ({reason})")))?;
     let summary = etcd.backup.summary();
-    let restored =
-        etcd.backup.restore(etcd.checksum, &addresses, options.cluster_id(&addresses), 0);
-    let (cluster, snapshot) = restored.ok_or_else(|| refusal(root, "its revision is too high"))?;
-    import::write_files(&dir, cluster, node, snapshot, &Progress::new(false))
+    let members = numbered_members(&addresses);
+    let restored = etcd.backup.restore(etcd.checksum, &members, options.cluster_id(&addresses), 0);
+    let cluster = restored.ok_or_else(|| refusal(root, "its revision is too high"))?;
+    import::write_files(&dir, cluster, node, progress)
         .and_then(|()| move_etcds_files(&files))
         .map_err(failed)?;
     info!(

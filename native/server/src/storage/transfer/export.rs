@@ -2,11 +2,11 @@
 
 use crate::error::NodeError;
 use crate::storage::files::datadir::io_error;
-use crate::storage::startup::diverged;
 use crate::storage::startup::recovery::{
     self, Content, READ_CHUNK_BYTES, RecoveredState, RecoveryError, Salvaged, StoredSnapshot,
     unsupported_error,
 };
+use crate::storage::startup::{diverged, quarantine};
 use raft_kv_backup::Progress;
 use raft_kv_backup::{Backup, Scratch, Source};
 use raft_kv_core::api::CLUSTER_VERSION_MAX;
@@ -17,9 +17,73 @@ use raft_kv_net::clock::format_time;
 use std::cell::Cell;
 use std::mem;
 use std::path::Path;
+use tempfile::TempDir;
 
 /// How many lost keys a warning names.
 const NAMED_KEYS_MAX: usize = 100;
+
+/// What [`salvage`] has rescued.
+#[derive(Debug)]
+pub struct Salvage {
+    /// The node that owns the directory.
+    pub node: NodeId,
+    /// Its state. It may read its values from `temporary`, so keep that until it is written.
+    pub backup: Backup,
+    /// The quarantined files under their original names, if the state comes from them.
+    pub temporary: Option<TempDir>,
+}
+
+/// Does as [`read`] with `salvages`. If the node has quarantined its files and has no state since,
+/// or if `is_quarantine_wanted`, it reads those files instead.
+///
+/// # Errors
+/// As for [`read`], or nothing can be rescued.
+pub fn salvage(
+    path: &Path,
+    is_quarantine_wanted: bool,
+    progress: &Progress,
+) -> Result<Salvage, NodeError> {
+    let has_quarantined_data = quarantine::has_data(path);
+    if !is_quarantine_wanted {
+        match read(path, true, progress) {
+            Ok((node, mut backup)) => {
+                backup.warnings.extend(has_quarantined_data.then(|| {
+                    "the directory also has corrupt-* files, which may have other writes; export \
+                     those with --salvage --quarantined"
+                        .to_owned()
+                }));
+                return Ok(Salvage { node, backup, temporary: None });
+            }
+            Err(error) if !has_quarantined_data => return Err(error),
+            Err(_) => {}
+        }
+    }
+    // Holds the directory's lock, because a running node may delete the files.
+    let _inspected = recovery::inspect_offline(path)?;
+    let mut rescued = Vec::new();
+    let mut failure = "it has no such files".to_owned();
+    for temporary in quarantine::unpack(path)? {
+        match read(temporary.path(), true, progress) {
+            Ok((node, backup)) => {
+                rescued.push(Salvage { node, backup, temporary: Some(temporary) });
+            }
+            Err(error) => failure = error.message,
+        }
+    }
+    let furthest = rescued.into_iter().max_by_key(|salvage| {
+        let last = salvage.backup.snapshot.meta.last;
+        (last.term, last.index)
+    });
+    let mut salvage = furthest.ok_or_else(|| {
+        NodeError::other(format!(
+            "nothing can be rescued from the corrupt-* files of {}: {failure}",
+            path.display()
+        ))
+    })?;
+    let origin = "this state is from the corrupt-* files that the node has quarantined";
+    salvage.backup.warnings.push(origin.to_owned());
+    Ok(salvage)
+}
 
 /// Returns the node that owns the directory at `path`, and its state with the whole log applied.
 ///
@@ -40,6 +104,13 @@ pub fn read(
         corrupt(path, "its state differs from the majority's, as its file `diverged` records")
     })?;
     let no_state = || {
+        if quarantine::has_data(path) {
+            return NodeError::other(format!(
+                "{} has data only in its corrupt-* files, which the node has quarantined; keep \
+                 them, and rescue their writes with export --salvage",
+                path.display()
+            ));
+        }
         NodeError::other(format!(
             "{} holds no data of a node; give the data directory of a node that has run in the \
              cluster",

@@ -10,8 +10,9 @@ use crate::storage::files::datadir::{
 };
 use crate::storage::files::layout::{self, SNAP, WAL};
 use crate::storage::files::name::own_files;
-use raft_kv_backup::Progress;
-use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
+use crate::storage::startup::succession;
+use raft_kv_backup::{NewCluster, Progress};
+use raft_kv_core::id::{Incarnation, NodeId};
 use raft_kv_core::raft::HardState;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{DiskWrite, Op, Replayed, SEGMENT_BYTES, Snapshot, Wal};
@@ -93,16 +94,15 @@ pub fn check_target(path: &Path) -> Result<(), NodeError> {
     )))
 }
 
-/// Durably creates the data directory of `node` at `path`, from the results of
+/// Durably creates the data directory of `node` at `path`, from the result of
 /// [`Backup::restore`](raft_kv_backup::Backup::restore).
 ///
 /// # Errors
 /// As for [`check_target`], or the directory is in use or cannot be written.
 pub fn create(
     path: &Path,
-    cluster: ClusterId,
+    cluster: NewCluster,
     node: NodeId,
-    snapshot: Snapshot,
     progress: &Progress,
 ) -> Result<(), NodeError> {
     let dir = if path.exists() { DataDir::lock(path)? } else { DataDir::create(path)? };
@@ -110,7 +110,7 @@ pub fn create(
     let dir = dir.prepare_member()?;
     let write = || {
         create_marker(dir.path(), MARKER)?;
-        write_files(&dir, cluster, node, snapshot, progress)?;
+        write_files(&dir, cluster, node, progress)?;
         fs::remove_file(dir.path().join(MARKER))?;
         dir.sync()
     };
@@ -123,17 +123,23 @@ pub fn create(
     })
 }
 
-/// Replaces a node's files in `dir` with those of a new incarnation that starts from `snapshot`.
+/// Replaces a node's files in `dir` with those of a new incarnation that is a member of `cluster`.
 /// The caller keeps nodes from starting on the result of a crash.
 pub(in crate::storage) fn write_files(
     dir: &DataDir,
-    cluster: ClusterId,
+    cluster: NewCluster,
     node: NodeId,
-    snapshot: Snapshot,
     progress: &Progress,
 ) -> io::Result<()> {
+    let NewCluster { id: cluster, snapshot, succession } = cluster;
     let random = || random().map_err(io::Error::other);
-    let members = snapshot.meta.configuration.members.values();
+    let members = &snapshot.meta.configuration.members;
+    // That origin implies the IDs 1 to N. With others, only the snapshot lists the members.
+    let origin = if members.keys().map(|id| id.0).eq(1..=members.len() as u64) {
+        Origin::Bootstrapped(members.values().map(|member| member.address.clone()).collect())
+    } else {
+        Origin::Joined
+    };
     let identity = &Identity {
         cluster,
         node,
@@ -141,7 +147,7 @@ pub(in crate::storage) fn write_files(
         salt: random()? as u32,
         starts: 0,
         segment: 1,
-        origin: Origin::Bootstrapped(members.map(|member| member.address.clone()).collect()),
+        origin,
     };
     // This is what a node logs when it installs a leader's snapshot.
     let last = snapshot.meta.last;
@@ -152,6 +158,7 @@ pub(in crate::storage) fn write_files(
         ..DiskWrite::default()
     };
     create_marker(dir.path(), RESTORED)?;
+    succession::write(dir.path(), cluster, &succession)?;
     own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
     dir.store(&dir.snapshot(last), |file| write_snapshot(file, snapshot, progress))?;
     write_log(dir, identity, &install)?;

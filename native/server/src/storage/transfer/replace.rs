@@ -13,11 +13,12 @@ use crate::storage::files::layout::{self, MEMBER, SNAP, WAL, member};
 use crate::storage::files::name::{IDENTITY, Name, own_files};
 use crate::storage::files::undo;
 use crate::storage::startup::bootstrap_marker::ARCHIVE;
-use crate::storage::startup::wal_dir;
+use crate::storage::startup::recovery::{self, Content};
+use crate::storage::startup::{quarantine, replaced, succession, wal_dir};
 use crate::storage::transfer::import;
-use raft_kv_backup::Progress;
-use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::wal::Snapshot;
+use raft_kv_backup::{NewCluster, Progress};
+use raft_kv_core::fencing::Succession;
+use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
 use raft_kv_net::clock::wall_time;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -26,29 +27,81 @@ use std::{fs, io};
 const STAGING: &str = "member.replacement";
 
 /// The files of `member` that have no [`Name`], and say nothing without a log.
-const MARKERS: [&str; 7] =
-    ["labels", "raft-kv.history", "superseded", "diverged", "restoring", SNAP, ARCHIVE];
+const MARKERS: [&str; 9] = [
+    "labels",
+    "raft-kv.history",
+    "superseded",
+    "diverged",
+    "restoring",
+    SNAP,
+    ARCHIVE,
+    replaced::MARKER,
+    succession::FILE,
+];
+
+/// The node whose files a restore would move aside.
+#[derive(Clone, Debug)]
+pub struct Occupant {
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// That cluster's incarnation, or [`Incarnation::UNKNOWN`] if the files do not tell.
+    pub incarnation: Incarnation,
+    /// Its last entry. The default if it has no log, or a corrupt one.
+    pub last: EntryId,
+    /// What its cluster has replaced, if that was restored.
+    pub succession: Option<Succession>,
+    /// Whether it has `corrupt-*` files with a log or a snapshot.
+    pub has_quarantined_data: bool,
+}
+
+/// Describes the node that has used the data directory `path`. Returns `None` if there is none, or
+/// if the directory is in use or too corrupt to tell.
+pub fn occupant(path: &Path) -> Option<Occupant> {
+    let inspected = recovery::inspect(path).ok()?;
+    let cluster = inspected.cluster()?;
+    let mut occupant = Occupant {
+        cluster,
+        incarnation: Incarnation::UNKNOWN,
+        last: EntryId::default(),
+        succession: succession::read(path, cluster),
+        has_quarantined_data: quarantine::has_data(path),
+    };
+    if let Content::Intact(recovered) = &inspected.content {
+        let durable = &recovered.durable;
+        let base = durable.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
+        occupant.last = EntryId {
+            term: durable.entries.last().map_or(base.term, |entry| entry.term),
+            index: Index(base.index.0 + durable.entries.len() as u64),
+        };
+        if let Some(configuration) = recovered.configuration() {
+            occupant.incarnation = configuration.cluster_incarnation;
+        }
+    }
+    Some(occupant)
+}
 
 /// Does as [`create`](import::create), but moves any data in `path` [aside](move_aside). Returns
-/// where that is.
+/// where that is. The new cluster remembers that it has replaced the one of that data.
 ///
 /// # Errors
 /// The directory is in use or cannot be written. It then still has its data.
 pub fn replace(
     path: &Path,
-    cluster: ClusterId,
+    mut cluster: NewCluster,
     node: NodeId,
-    snapshot: Snapshot,
     progress: &Progress,
 ) -> Result<Option<PathBuf>, NodeError> {
     settle(path)?;
     if import::check_target(path).is_ok() {
-        return import::create(path, cluster, node, snapshot, progress).map(|()| None);
+        return import::create(path, cluster, node, progress).map(|()| None);
+    }
+    if let Some(old) = occupant(path) {
+        cluster.succession.replace(old.cluster, old.incarnation, old.succession.as_ref());
     }
     let _lock = lock(path)?;
     let staging = path.join(STAGING);
-    let aside = import::create(&staging, cluster, node, snapshot, progress)
-        .and_then(|()| rename_member(path));
+    let aside =
+        import::create(&staging, cluster, node, progress).and_then(|()| rename_member(path));
     let settled = settle_locked(path).map_err(|error| io_error("write to", path, &error));
     aside.and_then(|aside| settled.map(|()| Some(aside)))
 }

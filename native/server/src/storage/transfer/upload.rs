@@ -1,12 +1,12 @@
 //! The backup file that `raft-cli restore` sends to a waiting node, and its restore.
 
 use crate::error::NodeError;
-use crate::options::{BootstrapMode, NodeOptions};
+use crate::options::NodeOptions;
 use crate::storage::files::datadir::create_private;
 use crate::storage::startup::recovery;
 use crate::storage::transfer::replace;
 use raft_kv_backup::{Progress, file};
-use raft_kv_core::wire::RestoreOrder;
+use raft_kv_core::wire::{RestoreOrder, RestorePlan};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -48,32 +48,38 @@ pub(crate) fn discard(dir: &Path) {
 /// # Errors
 /// The node has got data meanwhile, the file is not the one that was ordered, or the directory
 /// cannot be written. The node's files are then unchanged.
-pub(crate) fn restore(options: &NodeOptions, order: &RestoreOrder) -> Result<(), NodeError> {
-    let restored = restore_file(options, order);
+pub(crate) fn restore(
+    options: &NodeOptions,
+    order: &RestoreOrder,
+    progress: &Progress,
+) -> Result<(), NodeError> {
+    let restored = restore_file(options, order, progress);
     discard(&options.data_dir);
     restored
 }
 
-fn restore_file(options: &NodeOptions, order: &RestoreOrder) -> Result<(), NodeError> {
+fn restore_file(
+    options: &NodeOptions,
+    order: &RestoreOrder,
+    progress: &Progress,
+) -> Result<(), NodeError> {
     let dir = &options.data_dir;
-    let progress = Progress::new(false);
     let failed = |reason: &str| NodeError::other(reason.to_owned());
-    let BootstrapMode::Cluster(addresses) = &options.mode else { return Ok(()) };
     if !recovery::inspect(dir)?.has_no_log() {
         return Err(failed("the node has data by now"));
     }
-    let (backup, verified) = file::read(&dir.join(FILE), false, &progress)
-        .map_err(|error| failed(&error.to_string()))?;
+    let (backup, verified) =
+        file::read(&dir.join(FILE), false, progress).map_err(|error| failed(&error.to_string()))?;
     if verified.checksum.0[..] != order.checksum[..] {
         return Err(failed("another restore has replaced the uploaded file"));
     }
-    let snapshot = backup.first_snapshot(addresses, order.bump);
-    let snapshot = snapshot.ok_or_else(|| failed("the revision cannot be raised that far"))?;
-    let keys = snapshot.store.len();
-    let revision = snapshot.store.revision();
-    let cluster = options.cluster_id(addresses).restored(order.seed);
-    let aside = replace::replace(dir, cluster, options.id, snapshot, &progress)?;
-    info!("restored {keys} keys at revision {revision}, as a member of cluster {cluster}");
+    let RestorePlan { cluster: id, members, bump, .. } = &order.plan;
+    let cluster = backup.into_cluster(*id, members, *bump);
+    let cluster = cluster.ok_or_else(|| failed("the revision cannot be raised that far"))?;
+    let keys = cluster.snapshot.store.len();
+    let revision = cluster.snapshot.store.revision();
+    let aside = replace::replace(dir, cluster, options.id, progress)?;
+    info!("restored {keys} keys at revision {revision}, as a member of cluster {id}");
     if let Some(aside) = aside.filter(|aside| !replace::delete_if_empty(aside)) {
         info!("the earlier files are kept in {}", aside.display());
     }

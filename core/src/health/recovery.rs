@@ -1,0 +1,72 @@
+//! The findings around a recovery: a second cluster, and data that a restore or `init` would
+//! overlook.
+
+use super::state::ClusterState;
+use super::{Finding, Level, list_nodes};
+use crate::fencing::Sighting;
+
+/// The finding if a member has met a node of another cluster that competes for its addresses.
+pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
+    let members = state.members.iter();
+    let with_data = members.filter(|member| member.status.is_some_and(|own| own.last_index.0 > 0));
+    let diagnostics = with_data.filter_map(|member| member.diagnostics);
+    let rivals: Vec<&Sighting> = diagnostics.flat_map(|own| &own.sightings).collect();
+    let can_write = rivals.iter().any(|rival| rival.has_leader);
+    let level = if can_write { Level::Critical } else { Level::Fail };
+    let found = format!("another cluster shares this one's addresses, with {}", name(&rivals)?);
+    Some(competing(level, found))
+}
+
+/// The finding that there are two clusters, with the evidence in `found`.
+pub(super) fn competing(level: Level, found: String) -> Finding {
+    let advice = "check the addresses, or stop the nodes of the cluster that you do not want, and \
+                  keep their data directories; see \"Two clusters\" in docs/operations.md";
+    level.because("Two clusters", found, advice)
+}
+
+/// The finding if no node that responds is a member of a cluster.
+pub(super) fn no_cluster(state: &ClusterState) -> Finding {
+    let found = "no node that responds is a member of a cluster";
+    if let Some(survivors) = name(&state.sightings) {
+        return Level::Critical.because(
+            "Other nodes have the data",
+            format!("{found}, but the data is still on {survivors}"),
+            "add those addresses to --cluster and run doctor again; do not restore a backup or \
+             create a cluster, because the writes on those nodes would be lost",
+        );
+    }
+    let (source, flag) = state.archive.map_or(("BACKUP", ""), |url| (url, " --empty"));
+    let source = source.escape_debug();
+    let advice = format!(
+        "if all nodes have lost their data, restore it with raft-cli restore {source} (without \
+         TLS, stop each node and run raft-kv restore {source} --replace); otherwise add the node \
+         to its cluster with raft-cli member add, or create a new, empty cluster with raft-kv \
+         init{flag}"
+    );
+    match salvage_advice(state) {
+        Some(salvage) => {
+            let advice = format!("{salvage}; only then, {advice}");
+            Level::Critical.because("No cluster", found, &advice)
+        }
+        None => Level::Critical.because("No cluster", found, &advice),
+    }
+}
+
+/// What to do first if nodes have quarantined data, and no leader can resync them.
+pub(super) fn salvage_advice(state: &ClusterState) -> Option<String> {
+    let nodes = list_nodes(state.with_quarantined_data.iter().copied())?;
+    Some(format!(
+        "the corrupt-* files on {nodes} may be the last copy of the data, so keep them, stop the \
+         node, and rescue its writes with raft-kv export --salvage"
+    ))
+}
+
+/// `node 4 at db4:8001 and node 5 at db5:8001`. `None` if there are no nodes.
+fn name(sightings: &[&Sighting]) -> Option<String> {
+    let describe =
+        |seen: &&Sighting| format!("node {} at {}", seen.node, seen.address.escape_debug());
+    let mut names: Vec<String> = sightings.iter().map(describe).collect();
+    names.sort();
+    names.dedup();
+    (!names.is_empty()).then(|| names.join(" and "))
+}

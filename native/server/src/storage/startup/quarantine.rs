@@ -1,0 +1,87 @@
+//! The `corrupt-*` files that a node has set aside.
+//!
+//! A node quarantines a corrupt directory without knowing whether another member can resync it. If
+//! none can, these files are the last copy of the data.
+
+use crate::error::NodeError;
+use crate::identity::{Identity, Origin};
+use crate::storage::files::datadir::{create_directory, create_private, io_error};
+use crate::storage::files::layout::{self, member};
+use crate::storage::files::name::{IDENTITY, Name, QUARANTINE_PREFIX, own_files};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
+
+/// A directory keeps the files of its first and of its latest quarantine.
+const GENERATIONS: usize = 2;
+
+/// Whether the data directory `dir` has quarantined files other than an identity.
+pub(crate) fn has_data(dir: &Path) -> bool {
+    (1..=GENERATIONS).any(|generation| has_state(&files_of(dir, generation)))
+}
+
+/// Whether a node with this `identity` must keep its quarantined files even as a voter. A resync
+/// makes up for them only if it comes from their own cluster, and not from a new or restored one.
+pub(crate) fn must_be_kept(dir: &Path, identity: &Identity) -> bool {
+    let is_of_other_cluster = |(name, path): &(String, PathBuf)| {
+        let decoded = || Identity::decode(&fs::read_to_string(path).ok()?).ok();
+        name == IDENTITY && decoded().is_some_and(|old| old.cluster != identity.cluster)
+    };
+    (1..=GENERATIONS).map(|generation| files_of(dir, generation)).any(|files| {
+        let is_resynced =
+            identity.origin == Origin::Joined && !files.iter().any(is_of_other_cluster);
+        has_state(&files) && !is_resynced
+    })
+}
+
+/// Gives each generation of quarantined data in `dir` its original names, in a temporary data
+/// directory. The files are linked if they are on the same file system, and otherwise copied.
+///
+/// # Errors
+/// The temporary directory cannot be written.
+pub(in crate::storage) fn unpack(dir: &Path) -> Result<Vec<TempDir>, NodeError> {
+    let unpack_one = |files: Vec<(String, PathBuf)>| {
+        let temporary = raft_kv_backup::Scratch::directory()?;
+        create_directory(&member(temporary.path()))?;
+        for (name, path) in files {
+            link_or_copy(&path, &member(temporary.path()).join(name))?;
+        }
+        io::Result::Ok(temporary)
+    };
+    let generations = (1..=GENERATIONS).map(|generation| files_of(dir, generation));
+    let unpacked = generations.filter(|files| has_state(files)).map(unpack_one);
+    unpacked.collect::<io::Result<_>>().map_err(|error| {
+        let mut error = io_error("copy the corrupt-* files of", dir, &error);
+        error.message += ", or set TMPDIR to a directory with room for them";
+        error
+    })
+}
+
+/// A copy ends at an unreadable sector, because what precedes it may still be salvaged.
+fn link_or_copy(source: &Path, target: &Path) -> io::Result<()> {
+    if fs::hard_link(source, target).is_ok() {
+        return Ok(());
+    }
+    match io::copy(&mut File::open(source)?, &mut create_private(target)?) {
+        Err(error) if error.raw_os_error() != Some(rustix::io::Errno::IO.raw_os_error()) => {
+            Err(error)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The files of one quarantine, each with its original name. Generation 1 has the prefix once.
+fn files_of(dir: &Path, generation: usize) -> Vec<(String, PathBuf)> {
+    let prefix = QUARANTINE_PREFIX.repeat(generation);
+    let original = |(kind, path): (Name, PathBuf)| {
+        let name = path.file_name()?.to_str()?.strip_prefix(&prefix)?.to_owned();
+        (kind == Name::Quarantined && !name.starts_with(QUARANTINE_PREFIX)).then_some((name, path))
+    };
+    let files = layout::files(dir);
+    own_files(&files).into_iter().flatten().filter_map(original).collect()
+}
+
+fn has_state(files: &[(String, PathBuf)]) -> bool {
+    files.iter().any(|(name, _)| name != IDENTITY)
+}

@@ -1,0 +1,259 @@
+//! What happens around a recovery: old members return, members have changed, or only a corrupt copy
+//! is left.
+
+use crate::auth;
+use crate::backup::{assert_fails, cli, items, offline, parse, restore_from, text};
+use crate::files::{contents, files, segments};
+use crate::harness::{Cluster, CommandOutput, node_command, wait_until};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// A cluster with TLS and one key. Its nodes wait for a restore once they have lost their disks.
+fn secured(initial_members: usize, joiners: usize) -> Cluster {
+    let mut cluster = Cluster::with_size(initial_members, joiners);
+    cluster.use_tls();
+    cluster.add_flags(["--no-bootstrap"]);
+    (1..=initial_members as u64).for_each(|id| cluster.start_node(id));
+    parse(&cli(&cluster, &["init"]));
+    parse(&cli(&cluster, &["set", "key", "old"]));
+    cluster
+}
+
+fn back_up(cluster: &Cluster, name: &str) -> PathBuf {
+    let file = cluster.dir().join(name);
+    parse(&cli(cluster, &["backup", text(&file)]));
+    file
+}
+
+/// Runs `raft-cli --json` with only these nodes in `--cluster`.
+fn cli_at(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> CommandOutput {
+    let addresses = Vec::from_iter(nodes.iter().map(|id| cluster.address(*id))).join(",");
+    cli(cluster, &[&["--cluster", &addresses], arguments].concat())
+}
+
+/// Makes these nodes the voters, and starts those that do not run.
+fn set_members(cluster: &mut Cluster, nodes: &[u64]) {
+    let stopped = Vec::from_iter(nodes.iter().filter(|id| !cluster.running().contains(id)));
+    stopped.into_iter().for_each(|id| cluster.start_node(*id));
+    let addresses = Vec::from_iter(nodes.iter().map(|id| cluster.address(*id))).join(",");
+    let set = cli(cluster, &["member", "set", &addresses]);
+    assert_eq!(set.code, 0, "{set:?}");
+    for id in nodes {
+        // A linearizable read makes the member apply the last change.
+        parse(&cli_at(cluster, &[*id], &["get", "key"]));
+    }
+}
+
+fn lose_disks(cluster: &mut Cluster, nodes: &[u64]) {
+    nodes.iter().for_each(|id| cluster.wipe(*id).unwrap());
+    for id in nodes {
+        cluster.start_node(*id);
+        // An empty node with --join needs another one to start.
+        cluster.lines(*id).wait_for("the start", |line| line.contains("Waiting"));
+    }
+}
+
+/// Restores `file` into node 1, as the only member of a new cluster.
+fn restore_alone(cluster: &Cluster, file: &Path) -> Command {
+    let dir = cluster.data_dir(1);
+    let target = ["--id=1", "--cluster", cluster.address(1), "--data-dir", text(&dir)];
+    parse(&offline(&[&["restore", "--json", "--replace", text(file)], &target[..]].concat()));
+    let mut command = node_command(1, cluster.address(1), &dir);
+    command.arg("--certs-dir").arg(cluster.certs_dir());
+    command
+}
+
+#[test]
+fn old_majority_stops_for_good_when_it_meets_the_restored_cluster() {
+    let mut cluster = secured(3, 0);
+    let file = back_up(&cluster, "backup");
+    cluster.kill(1);
+    parse(&cli_at(&cluster, &[2, 3], &["set", "key", "only in the old cluster"]));
+    cluster.start_as(1, restore_alone(&cluster, &file));
+    for id in [2, 3] {
+        let (code, _, diagnostics) = cluster.wait_for_exit(id);
+        let error = diagnostics.last().unwrap();
+        assert!(code == 9 && error.contains("was replaced by"), "{diagnostics:?}");
+    }
+    assert_eq!(parse(&cli_at(&cluster, &[1], &["get", "key"]))["value"], "old");
+
+    cluster.kill(1);
+    let before = contents(&cluster.data_dir(2));
+    assert_fails(&CommandOutput::run(&mut cluster.command(2)), 9, cluster.address(1));
+    assert!(contents(&cluster.data_dir(2)) == before);
+    let kept = parse(&offline(&["inspect", "--json", text(&cluster.data_dir(2))]));
+    assert_eq!(kept["revision"], 3);
+}
+
+#[test]
+fn copy_at_other_addresses_stops_nobody_and_doctor_tells_the_two_apart() {
+    let original = Cluster::start_with_size(1, 0);
+    let file = back_up(&original, "backup");
+    let mut drill = Cluster::with_size(1, 0);
+    parse(&restore_from(&drill, 1, &[text(&file)]));
+    drill.start_node(1);
+    parse(&cli(&drill, &["set", "key", "drill"]));
+    parse(&cli(&original, &["set", "key", "original"]));
+
+    let both = format!("{},{}", original.address(1), drill.address(1));
+    let doctor = original.cli(["--cluster", &both, "doctor"]);
+    assert!(doctor.code == 1 && doctor.stdout.starts_with("FAIL  clusters"), "{doctor:?}");
+    assert!(doctor.stdout.contains(drill.address(1)), "{doctor:?}");
+}
+
+#[test]
+fn restore_refuses_while_later_members_have_the_data() {
+    let mut cluster = secured(1, 1);
+    let file = back_up(&cluster, "backup");
+    set_members(&mut cluster, &[1, 2]);
+    lose_disks(&mut cluster, &[1]);
+    let survivor = format!("node 2 at {}", cluster.address(2));
+    wait_until("doctor names the survivor", || {
+        let doctor = cli_at(&cluster, &[1], &["doctor"]).stdout;
+        doctor.contains(&survivor) && !doctor.contains("raft-cli restore")
+    });
+    assert_fails(&cli_at(&cluster, &[1], &["restore", text(&file)]), 9, &survivor);
+    assert!(!cluster.data_dir(1).join("restore.upload").exists());
+}
+
+#[test]
+fn both_restores_work_after_a_member_was_replaced() {
+    let mut cluster = secured(3, 1);
+    let early = back_up(&cluster, "early");
+    let members = [1, 2, 4];
+    set_members(&mut cluster, &members);
+    cluster.kill(3);
+    let late = back_up(&cluster, "late");
+    let restore = |cluster: &Cluster, flags: &[&str]| {
+        cli_at(cluster, &members, &[&["restore"], flags].concat())
+    };
+    let assert_whole = |cluster: &Cluster| {
+        wait_until("all members vote", || {
+            cli_at(cluster, &members, &["doctor"]).stdout.contains("3 of 3 voters")
+        });
+        assert_eq!(parse(&cli_at(cluster, &[4], &["get", "key"]))["value"], "old");
+    };
+
+    lose_disks(&mut cluster, &members);
+    assert_eq!(parse(&restore(&cluster, &[text(&late), "--dry-run"]))["restored"], false);
+    assert_eq!(parse(&restore(&cluster, &[text(&late)]))["restored"], true);
+    assert_whole(&cluster);
+    for id in members {
+        let log = cluster.diagnostics(id).all();
+        assert_eq!(
+            log.iter().filter(|line| line.contains("restored 1 keys")).count(),
+            1,
+            "{log:?}"
+        );
+    }
+
+    let file = back_up(&cluster, "restored");
+    members.iter().for_each(|id| cluster.kill(*id));
+    for id in members {
+        let dir = cluster.data_dir(id);
+        let target = ["--id", &id.to_string(), "--data-dir", text(&dir)];
+        let source = ["restore", "--json", text(&file), "--replace", "--keep-members"];
+        parse(&offline(&[&source[..], &target].concat()));
+    }
+    members.iter().for_each(|id| cluster.start_node(*id));
+    assert_whole(&cluster);
+
+    // The early backup still has node 3, which may have been left out by mistake.
+    lose_disks(&mut cluster, &members);
+    assert_fails(&restore(&cluster, &[text(&early)]), 9, "--without");
+    parse(&restore(&cluster, &[text(&early), "--without", cluster.address(3)]));
+    assert_whole(&cluster);
+
+    // The same command would give the same cluster again, and drop the survivor's writes.
+    lose_disks(&mut cluster, &[1, 2]);
+    let survivor = format!("node 4 at {} has data", cluster.address(4));
+    assert_fails(
+        &restore(&cluster, &[text(&early), "--without", cluster.address(3)]),
+        9,
+        &survivor,
+    );
+}
+
+#[test]
+fn data_of_another_cluster_is_shown_and_needs_a_flag() {
+    let staging = Cluster::start_with_size(1, 0);
+    parse(&cli(&staging, &["set", "key", "staging"]));
+    let foreign = back_up(&staging, "backup");
+    let mut cluster = secured(1, 0);
+    cluster.kill(1);
+    assert_fails(&restore_from(&cluster, 1, &[text(&foreign), "--replace"]), 9, "--other-cluster");
+
+    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    cluster.add_flags(["--archive", "file:///production"]);
+    cluster.start_node(1);
+    let refused = cluster.cli(["--timeout", "50", "restore", text(&foreign)]);
+    assert_eq!(refused.code, 9, "{refused:?}");
+    for shown in [staging.address(1), "Revision 2", " ago", "--other-cluster"] {
+        assert!(refused.stderr.contains(shown), "{refused:?}");
+    }
+    parse(&cli(&cluster, &["restore", text(&foreign), "--other-cluster"]));
+    assert_eq!(items(&cluster), items(&staging));
+}
+
+#[test]
+fn offline_restore_warns_of_later_entries_in_the_directory() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let file = back_up(&cluster, "backup");
+    parse(&cli(&cluster, &["set", "key", "later"]));
+    cluster.kill(1);
+    let restored = parse(&restore_from(&cluster, 1, &[text(&file), "--replace"]));
+    assert!(restored["warnings"][0].to_string().contains("later writes"), "{restored}");
+}
+
+#[test]
+fn last_copy_is_salvaged_after_its_node_has_quarantined_it() {
+    let mut cluster = secured(2, 0);
+    for (key, value) in [("hit", "CORRUPTION"), ("after", "1"), ("last", "1")] {
+        parse(&cli(&cluster, &["set", key, value]));
+    }
+    cluster.kill(1);
+    let dir = cluster.data_dir(1);
+    let mut bytes = fs::read(&segments(&dir)[0]).unwrap();
+    let position = bytes.windows(10).position(|window| window == b"CORRUPTION").unwrap();
+    bytes[position] ^= 1;
+    fs::write(&segments(&dir)[0], bytes).unwrap();
+    lose_disks(&mut cluster, &[2]);
+    cluster.start_node(1);
+    cluster.lines(1).wait_for("the start", |line| line.contains("Waiting"));
+    let doctor = cli(&cluster, &["doctor"]).stdout;
+    let salvage = doctor.find("corrupt-* files on node 1").expect(&doctor);
+    assert!(salvage < doctor.find("raft-cli restore").unwrap(), "{doctor}");
+    assert_fails(&cli(&cluster, &["init"]), 2, "--salvage");
+
+    let export = |cluster: &Cluster, name: &str, flags: &[&str]| {
+        let file = cluster.dir().join(name);
+        offline(&[&["export", "--json", "--data-dir", text(&dir), text(&file)], flags].concat())
+    };
+    cluster.kill(1);
+    let before = contents(&dir);
+    assert_fails(&export(&cluster, "first", &[]), 1, "--salvage");
+    assert_eq!(parse(&export(&cluster, "first", &["--salvage"]))["keys"], 1);
+    assert!(contents(&dir) == before);
+
+    // A new, empty cluster does not make up for the files, so the node keeps them as a voter.
+    cluster.start_node(1);
+    parse(&cli(&cluster, &["init", "--empty"]));
+    cluster.wait_until_ready();
+    cluster.terminate(1);
+    assert!(!files(&dir, "corrupt-segment").is_empty());
+    assert_eq!(parse(&export(&cluster, "second", &["--salvage", "--quarantined"]))["keys"], 1);
+}
+
+#[test]
+fn mistakes_in_the_search_for_a_wrong_change_get_advice() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    parse(&cli(&cluster, &["set", "ann/key", "value"]));
+    for filter in ["--namespace", "--by"] {
+        assert_fails(&cli(&cluster, &["undo", "2", filter, "typo", "--yes"]), 3, "matches nothing");
+    }
+    auth::enable(&mut cluster);
+    cluster.log_in_as(&format!("ann:{}", auth::PASSWORD));
+    assert_fails(&cli(&cluster, &["history", "--deletes"]), 7, "--match");
+    assert_eq!(cli(&cluster, &["history", "--deletes", "--match", "ann/*"]).code, 0);
+}
