@@ -33,7 +33,7 @@
 //! In reading order: [`options`] configures a run, [`faults`] has its commands, and [`Sim`] is the
 //! event loop. [`checker`] and [`linearizability`] verify safety, and [`trace`] records what
 //! happened. [`scenario`] encodes a run as a string, and [`shrink`] minimizes one that fails.
-//! [`standalone`] tests the store without a cluster.
+//! [`standalone`] tests the store without a cluster, and [`disasters`] several clusters at once.
 
 pub mod checker;
 mod checkpoints;
@@ -42,6 +42,7 @@ mod clock;
 mod cluster;
 mod connections;
 mod coverage;
+pub mod disasters;
 mod disk;
 pub mod display;
 pub mod faults;

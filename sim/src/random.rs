@@ -35,6 +35,8 @@ pub(crate) enum Purpose {
     Undo = 70,
     StorageOptions = 71,
     Storage = 72,
+    Disasters = 80,
+    DisasterSite = 81,
 }
 
 #[derive(Clone, Debug)]

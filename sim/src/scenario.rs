@@ -5,11 +5,11 @@ use crate::checker::{Property, Violation};
 use crate::clock::TRUE_RATE_PPM;
 use crate::cluster::{Counters, Sim};
 use crate::faults::{self, Command, DELAY_MAX};
-use crate::options::{Options, WorkloadOptions};
+use crate::options::{Focus, Options, WorkloadOptions};
 use crate::random::mix;
 use crate::sometimes::Sometimes;
-use crate::standalone;
 use crate::trace::{print_report, print_run};
+use crate::{disasters, standalone};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use serde::{Deserialize, Serialize};
@@ -65,6 +65,8 @@ pub enum Failure {
     Panic(String),
     /// The cluster has passed, but the [`standalone`] run of its seed has failed in this way.
     Standalone(Box<Self>),
+    /// The cluster has passed, but the [`disasters`] of its seed have failed in this way.
+    Disaster(Box<Self>),
 }
 
 impl Scenario {
@@ -147,7 +149,8 @@ impl Scenario {
     }
 }
 
-/// Plays a scenario, and then the [`standalone`] run of its seed. For a sample of seeds, also plays
+/// Plays a scenario, and then the [`standalone`] run of its seed and, if its focus is
+/// recovery, its [`disasters`]. For a sample of seeds, also plays
 /// the scenario again, and reports a failure if the results differ.
 pub fn play_checked(scenario: &Scenario) -> Outcome {
     let seed = scenario.options.seed;
@@ -162,6 +165,12 @@ pub fn play_checked(scenario: &Scenario) -> Outcome {
             Ok(requests) => outcome.counters.standalone_requests = requests,
             Err(failure) => outcome.failure = Some(Failure::Standalone(failure.into())),
         }
+    }
+    if outcome.failure.is_none() && Focus::of(seed) == Focus::Recovery {
+        let run = AssertUnwindSafe(|| disasters::run(seed, &mut outcome.sometimes, &mut |_| {}));
+        let result = catch_unwind(run).map_err(Failure::of_panic);
+        let failure = result.and_then(|result| result.map_err(Failure::Violation)).err();
+        outcome.failure = failure.map(|failure| Failure::Disaster(failure.into()));
     }
     outcome
 }
@@ -195,7 +204,8 @@ impl Failure {
         match (self, other) {
             (Self::Violation(one), Self::Violation(other)) => one.property == other.property,
             (Self::Panic(one), Self::Panic(other)) => kind(one) == kind(other),
-            (Self::Standalone(one), Self::Standalone(other)) => one.is_like(other),
+            (Self::Standalone(one), Self::Standalone(other))
+            | (Self::Disaster(one), Self::Disaster(other)) => one.is_like(other),
             _ => false,
         }
     }
@@ -207,6 +217,7 @@ impl fmt::Display for Failure {
             Self::Violation(violation) => write!(f, "{violation}"),
             Self::Panic(text) => write!(f, "a node panicked: {text}"),
             Self::Standalone(failure) => write!(f, "{failure}, in the standalone run"),
+            Self::Disaster(failure) => write!(f, "{failure}, in the run with disasters"),
         }
     }
 }

@@ -457,6 +457,15 @@ points! {
     StandaloneReplayed 3: "a standalone store's archive was replayed to a revision",
     StandaloneManyKeys 200: "a standalone store grew to 1,000 keys",
 
+    // Disasters.
+    TwoClustersWrote 100: "an old and a new cluster both acknowledged writes, before they met",
+    InitialMemberFenced 20: "an initial member stopped because its cluster was replaced",
+    LaterMemberFenced 30: "a member that had joined later stopped because its cluster was replaced",
+    RestoredMemberFenced 100: "a member of a restored cluster stopped because of a later restore",
+    SuccessionLearned 60: "a member that joined a restored cluster learned what that had replaced",
+    RestoredAgain 1000: "the same backup was restored twice, which gave two clusters the same ID",
+    DrillIgnored 40: "a cluster met a copy of itself at another address, and both went on",
+
     // Links.
     ConnectionReset 20: "a connection lost frames and was reset at both ends",
     ConnectionHalfOpen 20: "a connection was reset at one end only",

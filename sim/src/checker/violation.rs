@@ -82,11 +82,14 @@ pub enum Property {
     /// Value files keep every live value, give up the dead and the purged ones, and are repaired
     /// while another member has the values.
     ValueFiles,
+    /// After a restore, two clusters that can reach each other do not both go on acknowledging
+    /// writes, and the newer one never stops.
+    OneCluster,
 }
 
 impl Property {
     /// All properties, starting with those of Figure 3.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::ElectionSafety,
         Self::LeaderAppendOnly,
         Self::LogMatching,
@@ -121,6 +124,7 @@ impl Property {
         Self::Availability,
         Self::Undo,
         Self::ValueFiles,
+        Self::OneCluster,
     ];
 }
 
@@ -160,6 +164,7 @@ impl fmt::Display for Property {
             Self::Lock => "Lock",
             Self::Undo => "Undo",
             Self::ValueFiles => "Value Files",
+            Self::OneCluster => "One Cluster",
             Self::Availability => "Availability",
         })
     }

@@ -7,19 +7,21 @@ use crate::batch::{Batch, Until, quietly};
 use raft_kv_sim::options::Focus;
 use raft_kv_sim::scenario::{Failure, Scenario, play_checked};
 use raft_kv_sim::shrink::{Shrunk, shrink};
-use raft_kv_sim::{Options, Point, Sometimes, standalone};
+use raft_kv_sim::{Options, Point, Sometimes, disasters, standalone};
 use std::io::{BufWriter, Write as _};
 use std::process::ExitCode;
 
 const HELP: &str = "\
 Runs a simulated cluster under faults and checks its invariants after every event. Each seed also
-compares the store with the model in a standalone run, without a cluster.
+compares the store with the model in a standalone run, without a cluster. Seeds with the focus
+recovery also restore clusters after disasters, and let the old machines return.
 
   --seed N        run one seed
   --replay CODE   run a replay code, as printed for a failing seed
   --trace         with --seed or --replay: print every event
   --json          with --seed or --replay: print status reports as JSON lines, for the web page
   --standalone    with --seed: print the requests and responses of its standalone run
+  --disasters     with --seed: print the events of its run with disasters
   --seeds COUNT   run this many seeds on all cores
   --minutes M     run seeds on all cores for this long
   --seed-from N   the first seed of a batch (default: 0)
@@ -54,6 +56,7 @@ struct Args {
     seed_from: u64,
     focus: Option<Focus>,
     standalone: bool,
+    disasters: bool,
     beyond: bool,
     points: bool,
     brief: bool,
@@ -82,7 +85,9 @@ fn main() -> ExitCode {
     match (args.seed, &args.scenario, many) {
         (.., None) if args.focus.is_some() => usage("--focus requires --seeds or --minutes"),
         (Some(seed), None, None) if args.standalone => trace_standalone(seed),
+        (Some(seed), None, None) if args.disasters => trace_disasters(seed),
         _ if args.standalone => usage("--standalone requires --seed"),
+        _ if args.disasters => usage("--disasters requires --seed"),
         (Some(seed), None, None) => {
             eprintln!("seed {seed} has the focus {}", Focus::of(seed));
             run_one(&scenario_for(seed), &args)
@@ -129,6 +134,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
                 let focus = Focus::ALL.into_iter().find(|focus| focus.to_string() == name);
                 args.focus = Some(focus.ok_or_else(|| format!("unknown focus '{name}'"))?);
             }
+            "--disasters" => args.disasters = true,
             "--standalone" => args.standalone = true,
             "--trace" => args.trace = true,
             "--json" => args.json = true,
@@ -171,6 +177,15 @@ fn trace_standalone(seed: u64) -> ExitCode {
     let mut out = std::io::stdout().lock();
     let result =
         standalone::run(seed, &mut Sometimes::default(), &mut |line| _ = writeln!(out, "{line}"));
+    let Err(violation) = result else { return ExitCode::SUCCESS };
+    eprintln!("error: {violation}");
+    ExitCode::FAILURE
+}
+
+fn trace_disasters(seed: u64) -> ExitCode {
+    let mut out = std::io::stdout().lock();
+    let result =
+        disasters::run(seed, &mut Sometimes::default(), &mut |line| _ = writeln!(out, "{line}"));
     let Err(violation) = result else { return ExitCode::SUCCESS };
     eprintln!("error: {violation}");
     ExitCode::FAILURE
@@ -226,6 +241,10 @@ fn report(scenario: &Scenario, failure: &Failure, should_shrink: bool) {
     eprintln!("error: seed {seed}: {failure}");
     if let Failure::Standalone(_) = failure {
         eprintln!("Replay it: cargo run --release -p raft-kv-sim -- --standalone --seed {seed}");
+        return;
+    }
+    if let Failure::Disaster(_) = failure {
+        eprintln!("Replay it: cargo run --release -p raft-kv-sim -- --disasters --seed {seed}");
         return;
     }
     if !should_shrink {

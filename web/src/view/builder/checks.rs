@@ -126,6 +126,7 @@ const GROUPS: [(&str, &[Property]); 7] = [
             Property::HonestProgress,
             Property::Recovery,
             Property::NoLoss,
+            Property::OneCluster,
         ],
     ),
     (
@@ -262,6 +263,7 @@ fn description(property: Property) -> &'static str {
         Property::Access => "Users can do exactly what their permissions allow.",
         Property::Lock => "A lock has one holder, however its calls are canceled or retried.",
         Property::ValueFiles => "Files keep every live value, and give up the dead ones.",
+        Property::OneCluster => "After a restore, the members of the old cluster stop.",
         Property::Undo => "A node keeps every compacted change, or says how far back it reaches.",
         Property::Availability => "While a majority is healthy, one sick node blocks no client.",
     }
