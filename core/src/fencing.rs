@@ -8,8 +8,8 @@
 //! replaced. Nodes that may belong to different clusters exchange [`Announcement`]s, and a node
 //! stops for good if all of these hold:
 //!
-//! 1. **The other cluster works.** It has a leader, and so a quorum. A single node that was
-//!    restored by mistake stops nobody.
+//! 1. **The other cluster works.** It has a leader, and so a quorum. A minority that was restored
+//!    by mistake stops nobody.
 //! 2. **This node's cluster is related to it, and older.** An unrelated cluster may have inherited
 //!    an address, and is left alone.
 //! 3. **The two compete for an address.** A restore at other addresses is a copy, as in a drill,
@@ -218,7 +218,15 @@ impl Fence {
     }
 
     /// Judges the announcement of an authenticated peer.
-    pub fn receive(&mut self, standing: Standing<'_>, other: &Announcement) -> Verdict {
+    ///
+    /// If it is the response to a call, `dialed` is the address that was called. The peer occupies
+    /// that address even if it knows it by another name, such as `localhost` for `127.0.0.1`.
+    pub fn receive(
+        &mut self,
+        standing: Standing<'_>,
+        other: &Announcement,
+        dialed: Option<&str>,
+    ) -> Verdict {
         let has_same_id = other.cluster == self.local.cluster;
         let incarnation = standing.committed_incarnation();
         let are_formed = ![incarnation, other.incarnation].contains(&Incarnation::UNKNOWN);
@@ -235,7 +243,7 @@ impl Fence {
             self.call(&other.address);
             return Verdict::Continue;
         }
-        if self.is_replaced_by(standing, other) { Verdict::Stop } else { Verdict::Continue }
+        if self.is_replaced_by(standing, other, dialed) { Verdict::Stop } else { Verdict::Continue }
     }
 
     /// The addresses of all nodes that have lately made contact, and may not be fellow members.
@@ -288,7 +296,12 @@ impl Fence {
     }
 
     /// The three rules of the module's comment. `other` belongs to another cluster.
-    fn is_replaced_by(&self, standing: Standing<'_>, other: &Announcement) -> bool {
+    fn is_replaced_by(
+        &self,
+        standing: Standing<'_>,
+        other: &Announcement,
+        dialed: Option<&str>,
+    ) -> bool {
         let Some(theirs) = other.succession.as_ref().filter(|_| other.has_leader) else {
             return false;
         };
@@ -300,7 +313,10 @@ impl Fence {
         // Wiped members can bootstrap a cluster without any address of the new one. The source is
         // exempt from this rule: if it has given up those addresses, it is no longer in the way.
         let has_taken_former_place = !is_source && standing.uses_any(&theirs.former_addresses);
-        let competes = standing.uses_any(&theirs.addresses) || has_taken_former_place;
+        let is_at_members_address =
+            dialed.is_some_and(|dialed| standing.uses_any(&[dialed.to_owned()]));
+        let competes =
+            standing.uses_any(&theirs.addresses) || is_at_members_address || has_taken_former_place;
         competes && (is_source || self.is_older_relative(standing, other, theirs))
     }
 

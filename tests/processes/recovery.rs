@@ -5,6 +5,7 @@ use crate::auth;
 use crate::backup::{assert_fails, cli, items, offline, parse, restore_from, text};
 use crate::files::{contents, files, segments};
 use crate::harness::{Cluster, CommandOutput, node_command, wait_until};
+use crate::values::get_at;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -206,6 +207,15 @@ fn offline_restore_warns_of_later_entries_in_the_directory() {
     assert!(restored["warnings"][0].to_string().contains("later writes"), "{restored}");
 }
 
+/// Flips a bit of `value` in the first log segment of `dir`.
+fn corrupt_log(dir: &Path, value: &[u8]) {
+    let segment = &segments(dir)[0];
+    let mut bytes = fs::read(segment).unwrap();
+    let position = bytes.windows(value.len()).position(|window| window == value).unwrap();
+    bytes[position] ^= 1;
+    fs::write(segment, bytes).unwrap();
+}
+
 #[test]
 fn last_copy_is_salvaged_after_its_node_has_quarantined_it() {
     let mut cluster = secured(2, 0);
@@ -214,10 +224,7 @@ fn last_copy_is_salvaged_after_its_node_has_quarantined_it() {
     }
     cluster.kill(1);
     let dir = cluster.data_dir(1);
-    let mut bytes = fs::read(&segments(&dir)[0]).unwrap();
-    let position = bytes.windows(10).position(|window| window == b"CORRUPTION").unwrap();
-    bytes[position] ^= 1;
-    fs::write(&segments(&dir)[0], bytes).unwrap();
+    corrupt_log(&dir, b"CORRUPTION");
     lose_disks(&mut cluster, &[2]);
     cluster.start_node(1);
     cluster.lines(1).wait_for("the start", |line| line.contains("Waiting"));
@@ -243,6 +250,27 @@ fn last_copy_is_salvaged_after_its_node_has_quarantined_it() {
     cluster.terminate(1);
     assert!(!files(&dir, "corrupt-segment").is_empty());
     assert_eq!(parse(&export(&cluster, "second", &["--salvage", "--quarantined"]))["keys"], 1);
+}
+
+#[test]
+fn empty_cluster_of_wiped_members_does_not_make_up_for_quarantined_files() {
+    let mut cluster = Cluster::start();
+    for (key, value) in [("hit", "CORRUPTION"), ("after", "1"), ("last", "1")] {
+        parse(&cli(&cluster, &["set", key, value]));
+    }
+    let dir = cluster.data_dir(1);
+    wait_until("node 1 has all writes", || get_at(&cluster, 1, "last").0 == 200);
+    cluster.terminate(1);
+    for id in [2, 3] {
+        cluster.wipe(id).unwrap();
+    }
+    corrupt_log(&dir, b"CORRUPTION");
+
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.wait_until_ready();
+    assert_eq!(cli(&cluster, &["get", "last"]).code, 3);
+    cluster.terminate(1);
+    assert!(!files(&dir, "corrupt-segment").is_empty());
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn without_a_cache(size: usize) -> Cluster {
 }
 
 /// Reads `key` from one node. Returns the HTTP status and the body.
-fn get_at(cluster: &Cluster, id: u64, key: &str) -> (u16, String) {
+pub(crate) fn get_at(cluster: &Cluster, id: u64, key: &str) -> (u16, String) {
     let (status, _, body) =
         crate::http::call(cluster.address(id), &format!("GET /v1/kv/{key}"), "", b"");
     (status, body)

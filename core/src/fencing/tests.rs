@@ -74,11 +74,15 @@ impl Node {
     }
 
     fn hear(&mut self, other: &Self) -> Verdict {
+        self.hear_at(other, None)
+    }
+
+    fn hear_at(&mut self, other: &Self, dialed: Option<&str>) -> Verdict {
         let mut other = other.clone();
         let (fence, standing) = other.split();
         let announcement = fence.announcement(standing);
         let (fence, standing) = self.split();
-        fence.receive(standing, &announcement)
+        fence.receive(standing, &announcement, dialed)
     }
 
     fn round(&mut self) -> Vec<String> {
@@ -119,6 +123,13 @@ fn copy_at_other_addresses_calls_nobody_and_stops_nobody() {
     original.configuration.learners.insert(NodeId(7), Goal::Vote);
     assert_eq!(original.hear(&drill), Verdict::Continue);
     assert_eq!(original.sightings(), addresses(&[7]));
+}
+
+#[test]
+fn new_cluster_that_responds_at_the_address_of_a_member_competes_under_any_name() {
+    let renamed = old().restored(&[7], 10);
+    assert_eq!(old().hear_at(&renamed, Some(&address(7))), Verdict::Continue);
+    assert_eq!(old().hear_at(&renamed, Some(&address(1))), Verdict::Stop);
 }
 
 #[test]

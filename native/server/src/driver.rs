@@ -44,7 +44,7 @@ use observers::{Observers, PendingReport};
 use quota_log::QuotaLog;
 use raft_kv_core::api::{AuthInfo, KeyChange, Secret, WatchRequest};
 use raft_kv_core::error::{ConfChangeError, Error};
-use raft_kv_core::id::{Revision, Ticket};
+use raft_kv_core::id::{Incarnation, Revision, Ticket};
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::{Configuration, Event, Member};
 use raft_kv_core::replica::storage::StorageInput;
@@ -117,8 +117,6 @@ pub(crate) struct Driver {
     /// The disk state that the replica was last told about.
     reported: DiskState,
     loader: Loader,
-    /// Whether there are quarantined files to delete once this incarnation is a voter.
-    has_quarantined_files: bool,
     last_ticket: Ticket,
     fetcher: Fetcher,
     next_report: PendingReport,
@@ -136,7 +134,6 @@ impl Driver {
         clock: Clock,
         writer: WriterHandle,
         console: Console,
-        has_quarantined_files: bool,
     ) -> Self {
         let configuration = replica.raft().configuration().clone();
         let timeout = shared.inbox.timing().election_timeout_min;
@@ -161,7 +158,6 @@ impl Driver {
             values: ValueWatch::default(),
             reported: DiskState::default(),
             loader: Loader::default(),
-            has_quarantined_files,
             last_ticket: Ticket(0),
             fetcher: Fetcher::default(),
             next_report: PendingReport::default(),
@@ -545,9 +541,8 @@ impl Driver {
         let is_admitted = |member: &Member| member.incarnation == incarnation;
         let is_voter = configuration.is_voter(node)
             && configuration.members.get(&node).is_some_and(is_admitted);
-        if self.has_quarantined_files && is_voter {
-            self.has_quarantined_files = false;
-            self.writer.remove_quarantined();
+        if configuration.cluster_incarnation != Incarnation::UNKNOWN {
+            self.writer.report_membership(configuration.cluster_incarnation, is_voter);
         }
     }
 }

@@ -215,8 +215,6 @@ async fn run_incarnation(
     let capacity = plan.capacity(options.connections_max);
     let api = Arc::new(Api::new(settings, inbox, metrics, capacity, control.hooks.page, clock));
     let Api { settings, view, inbox, metrics, transport, .. } = &*api;
-    let deletes_quarantined = opened.has_quarantined_files
-        && !quarantine::must_be_kept(&options.data_dir, &settings.identity);
     let mut state = opened.take_state(match previous {
         Some(Exit::ReplayCorruption) => usize::MAX,
         _ => inbox.limits().log_keep_bytes,
@@ -267,8 +265,7 @@ async fn run_incarnation(
     let shared = api.for_driver();
     let fatal = control.fatal.clone();
     let old_entries = writer.old_entries.clone();
-    let mut driver =
-        Driver::new(shared, fatal, replica, clock, writer, console.clone(), deletes_quarantined);
+    let mut driver = Driver::new(shared, fatal, replica, clock, writer, console.clone());
     let corruption = driver.corruption.clone();
     let replay_corruption = driver.replay_corruption.clone();
     driver.start_undo(state.as_mut())?;

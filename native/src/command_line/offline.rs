@@ -471,6 +471,13 @@ fn newer_data_warning(backup: &Backup, occupant: &Occupant) -> Option<String> {
             old.term, old.index, source.term, source.index
         ));
     }
+    if backup.cluster == ClusterId::default() && old.index > Index(0) {
+        return Some(
+            "the old data cannot be compared with a snapshot in etcd's format, and may have later \
+             writes; if you did not expect any, raft-kv inspect shows its revision"
+                .to_owned(),
+        );
+    }
     occupant.has_quarantined_data.then(|| {
         "the old data has corrupt-* files, which raft-kv export --salvage can still read".to_owned()
     })

@@ -266,8 +266,8 @@ impl<'a> Site<'a> {
             if self.may_dial(caller, callee) {
                 let call = self.announcement_of(caller);
                 let response = self.announcement_of(callee);
-                self.receive(callee, &call)?;
-                self.receive(caller, &response)?;
+                self.receive(callee, &call, None)?;
+                self.receive(caller, &response, Some(&response.address))?;
             }
         }
         Ok(())
@@ -278,9 +278,9 @@ impl<'a> Site<'a> {
         fence.announcement(standing)
     }
 
-    fn receive(&mut self, index: usize, other: &Announcement) -> Check {
+    fn receive(&mut self, index: usize, other: &Announcement, dialed: Option<&str>) -> Check {
         let (fence, standing) = self.process_of(index).fence();
-        let verdict = fence.receive(standing, other);
+        let verdict = fence.receive(standing, other, dialed);
         let directory = self.machines[index].directory.as_mut().expect("the node runs");
         match verdict {
             Verdict::Continue => Ok(()),

@@ -154,7 +154,9 @@ async fn check_other_nodes(
             }
             // An interrupted run has restored it, and nothing has happened there since.
             Some(other)
-                if other.cluster == plan.cluster && other.incarnation == Incarnation::UNKNOWN => {}
+                if other.cluster == plan.cluster
+                    && other.incarnation == Incarnation::UNKNOWN
+                    && is_planned(plan, address) => {}
             Some(other) if other.cluster == plan.cluster && other.has_leader => {
                 obstacle = Some("the restored cluster is resyncing a node".to_owned());
             }

@@ -63,9 +63,10 @@ pub(super) async fn check_at_startup(
     let mut fence = fence_of(options, identity);
     let own = fence.announcement(standing);
     let others = addresses.iter().filter(|address| **address != options.address);
-    let responses = join_all(others.map(|address| exchange(address, tls, &own))).await;
-    for response in responses.into_iter().flatten().filter(|response| response.is_from_peer) {
-        if fence.receive(standing, &response.announcement) == Verdict::Stop {
+    let responses = join_all(others.clone().map(|address| exchange(address, tls, &own))).await;
+    for (address, response) in others.zip(responses) {
+        let Some(response) = response.filter(|response| response.is_from_peer) else { continue };
+        if fence.receive(standing, &response.announcement, Some(address)) == Verdict::Stop {
             return Err(replaced::mark(&options.data_dir, &response.announcement));
         }
     }

@@ -85,9 +85,9 @@ impl Fencing {
         self.lock().announcement(standing(status))
     }
 
-    fn receive(&self, status: &Status, other: Announcement) {
+    fn receive(&self, status: &Status, other: Announcement, dialed: Option<&str>) {
         let mut fence = self.lock();
-        match fence.receive(standing(status), &other) {
+        match fence.receive(standing(status), &other, dialed) {
             Verdict::Continue => {}
             Verdict::Remember(succession) => _ = self.learned.send_replace(Some(succession)),
             Verdict::Stop => _ = self.replaced_by.set(other),
@@ -136,7 +136,7 @@ async fn call(transport: &Transport, address: &str, own: &Announcement) {
     if let Some(response) = response.filter(|response| response.is_from_peer)
         && let Some(status) = own_status(transport).await
     {
-        transport.fencing.receive(&status, response.announcement);
+        transport.fencing.receive(&status, response.announcement, Some(address));
     }
 }
 
@@ -173,7 +173,7 @@ pub(super) async fn respond(
     let sending = socket.send(websocket::encode(&response, Encoding::Binary));
     let _ = websocket::with_send_timeout(HANDSHAKE_TIMEOUT, sending).await;
     if is_peer_at(transport, &other.address, certificate.as_ref()).await {
-        transport.fencing.receive(&status, other);
+        transport.fencing.receive(&status, other, None);
     }
 }
 

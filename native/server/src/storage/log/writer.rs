@@ -24,8 +24,10 @@ use crate::storage::log::live_files::{Fingerprint, LiveFiles};
 use crate::storage::log::old_entries::{FoundLog, OldEntries};
 use crate::storage::log::spares::Preallocator;
 use crate::storage::reports::Reports;
+use crate::storage::startup::quarantine;
 use checkpoint::Checkpoint;
 use purge::FinishingPurge;
+use raft_kv_core::id::Incarnation;
 use raft_kv_core::id::{EntryId, Index, WriteSeq};
 use raft_kv_core::replica::storage::{StorageInput, StorageTask};
 use raft_kv_core::store::journal::StoreFiles;
@@ -86,7 +88,7 @@ pub(crate) struct WriterHandle {
 enum Job {
     Write(Box<DiskWrite>),
     Task(StorageTask),
-    RemoveQuarantined,
+    Membership { cluster: Incarnation, is_voter: bool },
 }
 
 impl WriterHandle {
@@ -121,9 +123,9 @@ impl WriterHandle {
         self.commit.store(commit.0, Ordering::Relaxed);
     }
 
-    /// Deletes the quarantined files in the background.
-    pub(crate) fn remove_quarantined(&self) {
-        self.enqueue(Job::RemoveQuarantined);
+    /// Reports the node's `cluster`, so that quarantined files are deleted once it has resynced.
+    pub(crate) fn report_membership(&self, cluster: Incarnation, is_voter: bool) {
+        self.enqueue(Job::Membership { cluster, is_voter });
     }
 
     fn enqueue(&self, job: Job) {
@@ -331,8 +333,8 @@ impl Writer {
                     self.append(*write)?;
                 }
                 Job::Task(task) => self.execute_task(task)?,
-                Job::RemoveQuarantined => {
-                    let files = self.dir.quarantined_files();
+                Job::Membership { cluster, is_voter } => {
+                    let files = quarantine::on_membership(&self.dir, cluster, is_voter);
                     let files = files.map_err(|error| Failure::new(self.dir.path(), error))?;
                     self.preallocator.remove(files);
                 }

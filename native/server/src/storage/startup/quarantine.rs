@@ -4,14 +4,18 @@
 //! none can, these files are the last copy of the data.
 
 use crate::error::NodeError;
-use crate::identity::{Identity, Origin};
-use crate::storage::files::datadir::{create_directory, create_private, io_error};
+use crate::storage::files::datadir::{DataDir, create_directory, create_private, io_error};
 use crate::storage::files::layout::{self, member};
 use crate::storage::files::name::{IDENTITY, Name, QUARANTINE_PREFIX, own_files};
+use raft_kv_core::id::Incarnation;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
+use tracing::debug;
+
+/// The file that names the incarnation of the cluster whose data the directory has.
+pub(in crate::storage) const CLUSTER_FILE: &str = "cluster-incarnation";
 
 /// A directory keeps the files of its first and of its latest quarantine.
 const GENERATIONS: usize = 2;
@@ -21,18 +25,38 @@ pub(crate) fn has_data(dir: &Path) -> bool {
     (1..=GENERATIONS).any(|generation| has_state(&files_of(dir, generation)))
 }
 
-/// Whether a node with this `identity` must keep its quarantined files even as a voter. A resync
-/// makes up for them only if it comes from their own cluster, and not from a new or restored one.
-pub(crate) fn must_be_kept(dir: &Path, identity: &Identity) -> bool {
-    let is_of_other_cluster = |(name, path): &(String, PathBuf)| {
-        let decoded = || Identity::decode(&fs::read_to_string(path).ok()?).ok();
-        name == IDENTITY && decoded().is_some_and(|old| old.cluster != identity.cluster)
+/// Reports that the node is a member of the cluster with this `incarnation`, and returns the
+/// quarantined files in `dir` that it may delete now.
+///
+/// A resync makes up for them only if it is complete, and comes from their own cluster. The ID does
+/// not tell that, because wiped members create an empty cluster with the same one. A node without
+/// quarantined data therefore notes the incarnation in [`CLUSTER_FILE`]. If that note is lost, the
+/// files stay.
+///
+/// # Errors
+/// The directory cannot be listed.
+pub(in crate::storage) fn on_membership(
+    dir: &DataDir,
+    incarnation: Incarnation,
+    is_voter: bool,
+) -> io::Result<Vec<PathBuf>> {
+    let quarantined = dir.quarantined_files()?;
+    let path = dir.path().join(CLUSTER_FILE);
+    let note = format!("{incarnation}\n");
+    let is_noted = fs::read_to_string(&path).is_ok_and(|noted| noted == note);
+    let is_identity = |file: &PathBuf| file.to_string_lossy().ends_with(IDENTITY);
+    if !is_noted && !quarantined.iter().all(is_identity) {
+        return Ok(Vec::new());
+    }
+    let write = || {
+        let mut file = create_private(&path)?;
+        file.write_all(note.as_bytes())?;
+        file.sync_all()
     };
-    (1..=GENERATIONS).map(|generation| files_of(dir, generation)).any(|files| {
-        let is_resynced =
-            identity.origin == Origin::Joined && !files.iter().any(is_of_other_cluster);
-        has_state(&files) && !is_resynced
-    })
+    if !is_noted && let Err(error) = write() {
+        debug!(%error, "cannot note the cluster's incarnation");
+    }
+    Ok(if is_voter { quarantined } else { Vec::new() })
 }
 
 /// Gives each generation of quarantined data in `dir` its original names, in a temporary data

@@ -88,8 +88,6 @@ pub struct Opened {
     pub log: FoundLog,
     /// The preallocated segments.
     pub spares: Vec<PathBuf>,
-    /// Whether the directory holds quarantined files.
-    pub has_quarantined_files: bool,
     /// A message for the operator if a torn tail was cleared.
     pub repair: Option<String>,
 }
@@ -297,7 +295,6 @@ impl Inspected {
             snapshot: None,
             replayed: Replayed::default(),
             spares,
-            has_quarantined_files: !listing.quarantined.is_empty(),
             repair: None,
         };
         if let Some(recovered) = recovered {
@@ -336,7 +333,6 @@ impl Inspected {
             snapshot: None,
             replayed: Replayed::default(),
             spares: Vec::new(),
-            has_quarantined_files: true,
             repair: None,
         })
     }

@@ -27,7 +27,7 @@ use std::{fs, io};
 const STAGING: &str = "member.replacement";
 
 /// The files of `member` that have no [`Name`], and say nothing without a log.
-const MARKERS: [&str; 9] = [
+const MARKERS: [&str; 10] = [
     "labels",
     "raft-kv.history",
     "superseded",
@@ -37,6 +37,7 @@ const MARKERS: [&str; 9] = [
     ARCHIVE,
     replaced::MARKER,
     succession::FILE,
+    quarantine::CLUSTER_FILE,
 ];
 
 /// The node whose files a restore would move aside.

@@ -168,7 +168,8 @@ fn written_state_survives_a_restart() {
     assert_eq!(opened.durable.hard_state.term, Term(3));
     assert_eq!(opened.durable.snapshot.unwrap().last, EntryId::new(3, 1));
     assert_eq!(opened.durable.entries, [noop(3)]);
-    assert_eq!((opened.repair, opened.has_quarantined_files), (None, false));
+    assert_eq!(opened.repair, None);
+    assert!(opened.dir.quarantined_files().unwrap().is_empty());
 }
 
 #[test]
@@ -326,7 +327,7 @@ fn new_incarnation_starts_empty_and_quarantines_the_old_files() {
     let opened =
         inspect(directory.path()).unwrap().quarantine_and_open(next_incarnation()).unwrap();
     assert_eq!((opened.identity.clone(), opened.durable), (next_incarnation(), Durable::default()));
-    assert!(opened.has_quarantined_files && opened.spares.is_empty());
+    assert!(opened.spares.is_empty());
     let segment = "segment-0000000000000001.wal";
     let snapshot = "snapshot-0000000000000003-0000000000000001.snap";
     let journal = "journal-0000000000000001.jnl";
@@ -343,7 +344,7 @@ fn new_incarnation_starts_empty_and_quarantines_the_old_files() {
     assert_eq!(names(directory.path(), ""), [IDENTITY]);
     let again = open(directory.path(), &identity(1));
     assert_eq!(again.identity, next_incarnation().started());
-    assert!(!again.has_quarantined_files);
+    assert!(again.dir.quarantined_files().unwrap().is_empty());
 }
 
 /// The second incarnation may never have caught up, so the first may hold the only data.
@@ -540,7 +541,7 @@ fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
     assert!(Command::new("mkfifo").arg(path.join(others[3])).status().unwrap().success());
 
     let directory = use_directory(directory, true);
-    assert!(!open(directory.path(), &identity(1)).has_quarantined_files);
+    assert!(open(directory.path(), &identity(1)).dir.quarantined_files().unwrap().is_empty());
     let opened =
         inspect(directory.path()).unwrap().quarantine_and_open(next_incarnation()).unwrap();
     remove(&opened.dir.quarantined_files().unwrap()).unwrap();
