@@ -170,12 +170,12 @@ impl Driver {
 
     /// Loads the state that the replica waits for, if it has one, in the background.
     pub(crate) fn load(&mut self, state: Option<StoredState>) {
-        let values = self.writer.values.clone();
+        let data_files = self.writer.data_files.clone();
         let inbox = self.shared.inbox.clone();
-        let Some(mut state) = state else { return values.on_loaded(StoreFiles::default()) };
+        let Some(mut state) = state else { return data_files.on_loaded(StoreFiles::default()) };
         state.is_sole_member = self.is_sole_member();
         self.replica.set_skipped(state.skipped);
-        if let Err(error) = self.loader.load(state, values, inbox, self.fatal.clone()) {
+        if let Err(error) = self.loader.load(state, data_files, inbox, self.fatal.clone()) {
             self.fatal.set(NodeError::cannot_start(error));
         }
     }
@@ -195,7 +195,7 @@ impl Driver {
             Some(settings) => {
                 self.replica.step(self.clock.now(), StorageInput::Undo(settings).into());
             }
-            None => self.writer.values.release_undo(Revision(u64::MAX)),
+            None => self.writer.data_files.release_undo(Revision(u64::MAX)),
         }
         Ok(())
     }

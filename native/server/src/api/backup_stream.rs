@@ -6,7 +6,7 @@
 use crate::api::Api;
 use crate::background;
 use crate::inbox::{Inbound, Responder};
-use crate::storage::files::values::corruption_in;
+use crate::storage::files::data::corruption_in;
 use axum::body::Bytes;
 use futures_util::SinkExt;
 use raft_kv_backup::{Chunk, Format};

@@ -6,7 +6,7 @@
 use crate::background;
 use crate::fatal::Fatal;
 use crate::inbox::{Inbound, Inbox};
-use crate::storage::files::values::ValueFiles;
+use crate::storage::files::data::DataFiles;
 use crate::storage::startup::recovery::StoredState;
 use raft_kv_core::replica::Dropped;
 use std::io;
@@ -43,7 +43,7 @@ impl Loader {
     pub(crate) fn load(
         &mut self,
         state: StoredState,
-        values: Arc<ValueFiles>,
+        data_files: Arc<DataFiles>,
         inbox: Inbox,
         fatal: Fatal,
     ) -> io::Result<()> {
@@ -56,7 +56,8 @@ impl Loader {
                 info!(size_mib, "loading the snapshot; client requests wait until it is loaded");
             }
             let last = state.last();
-            let result = state.read(&values, inbox.limits().values, || wanted.strong_count() > 0);
+            let result =
+                state.read(&data_files, inbox.limits().values, || wanted.strong_count() > 0);
             if size_mib > 0 && result.is_ok() {
                 info!("snapshot loaded");
             }

@@ -1,7 +1,7 @@
 //! Connects the threads that encode a clone of the store with the replica, which keeps the log from
 //! outrunning them. They report their progress, and learn when to hurry.
 
-use crate::storage::files::values::corruption_in;
+use crate::storage::files::data::corruption_in;
 use crate::storage::reports::Reports;
 use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
 use std::io;

@@ -63,7 +63,7 @@ impl StandaloneStorage {
     pub fn load(&self, meta: SnapshotMeta, limits: ValueLimits) -> Result<Snapshot, NodeError> {
         let mut state = StoredState::of(&self.writer.dir, meta);
         state.is_sole_member = true;
-        let loaded = state.read(&self.writer.values, limits, || true);
+        let loaded = state.read(&self.writer.data_files, limits, || true);
         loaded.map_err(|error| NodeError::other(format!("cannot load the snapshot: {error:?}")))
     }
 

@@ -16,10 +16,10 @@ use crate::fatal::Fatal;
 use crate::metrics::Fsyncs;
 use crate::storage::clones::Clones;
 use crate::storage::files::DISK_FULL_RETRY;
+use crate::storage::files::data::DataFiles;
 use crate::storage::files::datadir::{DataDir, is_full};
 use crate::storage::files::name::{IDENTITY, Name};
 use crate::storage::files::undo;
-use crate::storage::files::values::ValueFiles;
 use crate::storage::log::live_files::{Fingerprint, LiveFiles};
 use crate::storage::log::old_entries::{FoundLog, OldEntries};
 use crate::storage::log::spares::Preallocator;
@@ -79,7 +79,7 @@ pub(crate) struct WriterHandle {
     pub(crate) dir: Arc<DataDir>,
     pub(crate) clones: Arc<Clones>,
     pub(crate) old_entries: Arc<OldEntries>,
-    pub(crate) values: Arc<ValueFiles>,
+    pub(crate) data_files: Arc<DataFiles>,
     /// Counts the writes that have failed for lack of space.
     pub(in crate::storage) shortages: Arc<AtomicU64>,
 }
@@ -107,7 +107,7 @@ impl WriterHandle {
             // This must not wait for the disk, which may be what the holder has to hurry for.
             StorageTask::Hurry(holder) => self.clones.hurry(holder),
             StorageTask::ReleaseUndo { until, reason } => {
-                self.values.release_undo(until);
+                self.data_files.release_undo(until);
                 undo::report_removal(until, reason);
             }
             StorageTask::ReportCorruptJournal(number) => warn!(
@@ -176,7 +176,7 @@ pub(crate) fn start(
         dir: dir.clone(),
         clones: Arc::new(Clones::new(reports.clone())),
         old_entries: Arc::new(OldEntries::new(Arc::downgrade(&dir), found)),
-        values: Arc::new(ValueFiles::new(&dir)?),
+        data_files: Arc::new(DataFiles::new(&dir)?),
         shortages: Arc::default(),
     };
     let writer = Writer {
@@ -196,7 +196,7 @@ pub(crate) fn start(
         checkpoint: Checkpoint::None,
         purge: None,
         clones: handle.clones.clone(),
-        values: handle.values.clone(),
+        data_files: handle.data_files.clone(),
         incoming: None,
         is_marked: false,
         unsynced: Unsynced::default(),
@@ -229,7 +229,7 @@ struct Writer {
     checkpoint: Checkpoint,
     purge: Option<FinishingPurge>,
     clones: Arc<Clones>,
-    values: Arc<ValueFiles>,
+    data_files: Arc<DataFiles>,
     /// The file for the chunks of a leader's snapshot.
     incoming: Option<File>,
     /// Whether the log ends in a sync marker that covers all entries as committed. The marker lets
@@ -386,9 +386,9 @@ impl Writer {
     fn release_retired(&mut self, is_full: bool) {
         self.retired.checked_at = Instant::now();
         if let Checkpoint::Failed(snapshot) = &mut self.checkpoint {
-            snapshot.store.give_up_undo(self.values.undo_released());
+            snapshot.store.give_up_undo(self.data_files.undo_released());
         }
-        self.preallocator.remove(self.values.take_unused());
+        self.preallocator.remove(self.data_files.take_unused());
         if !self.retired.segments.is_empty() {
             let kept = self.old_entries.retain(self.retired.segments.clone(), is_full);
             if kept != self.retired.segments {
@@ -550,7 +550,7 @@ impl Writer {
         }
         self.wal.on_synced();
         if unsynced.has_installed {
-            self.values.on_committed(StoreFiles::default());
+            self.data_files.on_committed(StoreFiles::default());
         }
         while self.segments.len() > 1 {
             self.segments.pop_first();

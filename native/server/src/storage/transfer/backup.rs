@@ -58,7 +58,7 @@ impl StateClone {
     ///
     /// # Errors
     /// That of `send` or of the file, or a value is
-    /// [corrupt](crate::storage::files::values::corruption_in).
+    /// [corrupt](crate::storage::files::data::corruption_in).
     pub(crate) fn stream(
         self,
         cluster: ClusterId,

@@ -6,8 +6,8 @@
 
 use crate::background;
 use crate::storage::clones::CloneHandle;
+use crate::storage::files::data::corruption_in;
 use crate::storage::files::datadir::create_private;
-use crate::storage::files::values::corruption_in;
 use crate::storage::log::spares::delete_chunk;
 use crate::storage::log::writer::WriterHandle;
 use crate::storage::transfer::backup::check_room;

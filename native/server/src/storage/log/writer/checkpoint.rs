@@ -18,9 +18,9 @@ use crate::background;
 use crate::metrics::Fsyncs;
 use crate::storage::clones::Progress;
 use crate::storage::files::SYNC_BYTES;
+use crate::storage::files::data::DataFiles;
 use crate::storage::files::datadir::DataDir;
 use crate::storage::files::name::Name;
-use crate::storage::files::values::ValueFiles;
 use crate::storage::system::limits::measure_volume;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
@@ -75,14 +75,14 @@ impl Writer {
     pub(super) fn prepare_checkpoint(&mut self, snapshot: Box<Snapshot>) {
         let failed = std::mem::take(&mut self.checkpoint);
         let dir = self.dir.clone();
-        let values = self.values.clone();
+        let data_files = self.data_files.clone();
         let fsyncs = self.fsyncs.clone();
         let reports = self.reports.clone();
         let progress = self.clones.progress(CloneHolder::Checkpoint);
         // Stores are large, so they are dropped on that thread, where the log does not wait for it.
         let run = move || {
             drop(failed);
-            match prepare(&dir, &values, &snapshot, &progress, &fsyncs) {
+            match prepare(&dir, &data_files, &snapshot, &progress, &fsyncs) {
                 Ok(prepared) => {
                     drop(snapshot);
                     reports.send(StorageInput::CheckpointPrepared);
@@ -167,7 +167,7 @@ impl Writer {
         let ops = self.wal.append_stored_snapshot(meta);
         self.execute(ops)?;
         self.sync()?;
-        self.values.on_committed(files.clone());
+        self.data_files.on_committed(files.clone());
         let first_segment = self.retired.segments.end;
         self.reports.send(StorageInput::CheckpointCommitted { files, first_segment });
         Ok(())
@@ -192,7 +192,7 @@ impl Writer {
 /// Writes the store's files, and then the snapshot that lists them.
 fn prepare(
     dir: &DataDir,
-    values: &ValueFiles,
+    data_files: &DataFiles,
     snapshot: &Snapshot,
     progress: &Progress,
     fsyncs: &Fsyncs,
@@ -200,7 +200,7 @@ fn prepare(
     // A retry needs the original, which does not have the files of this attempt.
     let mut snapshot = snapshot.clone();
     let free_bytes = measure_volume(dir.path()).map_or(u64::MAX, |volume| volume.free_bytes);
-    let mut directory = values.directory(|bytes| progress.advance(bytes));
+    let mut directory = data_files.directory(|bytes| progress.advance(bytes));
     let written = snapshot.store.write_files(&mut directory, free_bytes);
     written.map_err(|_| Failure::new(dir.path(), directory.take_failure()))?;
 

@@ -45,7 +45,7 @@ impl Writer {
 
     /// Begins [`FinishPurge`](raft_kv_core::replica::storage::StorageTask::FinishPurge).
     pub(super) fn finish_purge(&mut self, index: Index, first_segment: u64) -> Result<(), Failure> {
-        let listed = self.values.committed();
+        let listed = self.data_files.committed();
         let remaining = old_files(&self.dir, first_segment, self.retired.snapshot, &listed);
         let remaining = remaining.map_err(|error| Failure::new(self.dir.path(), error))?;
         self.purge = Some(FinishingPurge { index, remaining });

@@ -5,7 +5,7 @@
 
 use super::{Inspected, read_identity};
 use crate::identity::Identity;
-use crate::storage::files::values::Stopped;
+use crate::storage::files::data::Stopped;
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::Index;
 use raft_kv_core::raft::Entry;

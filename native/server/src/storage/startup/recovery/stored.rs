@@ -4,9 +4,9 @@ use super::Opened;
 use super::state::{RecoveryError, StoredSnapshot, read_error, replay_error};
 use crate::descriptors;
 use crate::storage::files::DISK_FULL_RETRY;
+use crate::storage::files::data::{DataFiles, Running};
 use crate::storage::files::datadir::{DataDir, is_full};
 use crate::storage::files::name::{Name, own_files};
-use crate::storage::files::values::{Running, ValueFiles};
 use crate::throttle::Throttle;
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::files::{FileId, FileKind};
@@ -98,18 +98,18 @@ impl StoredState {
     /// A file is unreadable, corrupt or of another version, or `proceed` has returned `false`.
     pub(crate) fn read(
         self,
-        values: &ValueFiles,
+        data_files: &DataFiles,
         limits: ValueLimits,
         proceed: impl Fn() -> bool,
     ) -> Result<Snapshot, RecoveryError> {
-        let files = &mut values.directory(|_| false);
+        let files = &mut data_files.directory(|_| false);
         let is_disk_full = Cell::new(false);
         let spill = |store: &mut Store, files: &mut _| spill(store, files, &is_disk_full, &proceed);
         let spill_whole = |store: &mut Store, files: &mut _| {
             // A whole snapshot lists no file, so any there are from an interrupted load of it, and
             // this one may need their space.
             if store.values().dirty_bytes() > 0 {
-                values.on_loaded(StoreFiles::default());
+                data_files.on_loaded(StoreFiles::default());
             }
             spill(store, files)
         };
@@ -124,7 +124,7 @@ impl StoredState {
         {
             return Err(RecoveryError::Corrupt(corruption.to_string()));
         }
-        values.on_loaded(checkpoint.store.files());
+        data_files.on_loaded(checkpoint.store.files());
         let mut rebuild = Rebuild::new(self.salt, checkpoint, self.last.index, self.undo);
         let mut bytes = Vec::new();
         for (number, path, length) in self.segments.iter().take_while(|_| proceed()) {

@@ -40,7 +40,7 @@ const WRITE_BYTES: usize = 256 << 10;
 
 /// The value files and the journal files of a running node.
 #[derive(Debug)]
-pub(crate) struct ValueFiles {
+pub(crate) struct DataFiles {
     /// A thread that outlives the node must not keep the directory locked, or write to it.
     dir: Weak<DataDir>,
     path: PathBuf,
@@ -151,7 +151,7 @@ pub(in crate::storage) trait Explain: Directory {
     fn explain(&self, id: FileId) -> (PathBuf, Option<io::Error>);
 }
 
-impl ValueFiles {
+impl DataFiles {
     /// Lists the files of a directory that has just been recovered.
     pub(in crate::storage) fn new(dir: &Arc<DataDir>) -> io::Result<Self> {
         let open = Arc::default();
@@ -197,7 +197,7 @@ impl ValueFiles {
         state.committed.give_up_undo(until);
     }
 
-    /// The highest revision that [`ValueFiles::release_undo`] has been given.
+    /// The highest revision that [`DataFiles::release_undo`] has been given.
     pub(in crate::storage) fn undo_released(&self) -> Revision {
         lock(&self.state).undo_released
     }
@@ -245,7 +245,7 @@ pub(crate) fn corruption_in(error: &io::Error) -> Option<CorruptFile> {
 
 /// Reads and creates a running node's files, and remembers why that has failed.
 pub(crate) struct Running<'a, F> {
-    files: &'a ValueFiles,
+    files: &'a DataFiles,
     on_written: F,
     failure: Option<io::Error>,
 }
