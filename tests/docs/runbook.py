@@ -128,7 +128,7 @@ def lose_quorum():
     run("Lost quorum", 3)
     for host in members[1:]:
         do(f"cp db1/lib/rescue.backup {host}/lib")
-    run("Lost quorum")
+    run("Lost quorum", 2)
     do("rm */lib/rescue.backup")
     nothing_is_lost()
 
