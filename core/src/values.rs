@@ -51,7 +51,7 @@
 //!
 //! A clone takes constant time. It shares the files, and keeps them readable for as long as it
 //! exists, so the driver deletes a file only when no [`FileSet`] has it any more. A flush works on
-//! a clone, off the main loop, and the original then [adopts](Values::adopt_files) its files.
+//! a clone, off the main loop, and the original then adopts its files.
 //!
 //! # What this module leaves to others
 //!

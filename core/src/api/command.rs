@@ -130,7 +130,7 @@ pub enum Read {
     /// Evaluates a transaction that has no puts or deletes.
     Txn(Txn),
     /// Reads one page of a key's retained versions, newest first, including those in the
-    /// [undo history](crate::store::undo).
+    /// [undo history](crate::store::journal::undo).
     History {
         /// The key.
         #[serde(with = "text")]

@@ -6,7 +6,7 @@
 //! Leases run on the *lease clock*, which advances with the timestamps of applied commands and
 //! never faster than real time. It pauses during an election, so a failover extends each
 //! lease by its own duration and no more. While leases exist, the leader proposes a tick at a
-//! certain [interval](Leases::tick_interval). A longer gap means that it could not accept renewals
+//! certain interval. A longer gap means that it could not accept renewals
 //! either (it was paused, or disks were full), so a gap counts as at most two intervals.
 //!
 //! Each tick is a write on every node. The interval is therefore a fraction of the time until the
