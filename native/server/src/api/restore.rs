@@ -25,7 +25,7 @@ const ADDRESSES_MAX: usize = 128;
 #[derive(Debug, Default)]
 pub(crate) struct Orders {
     prepared: watch::Sender<Option<RestoreOrder>>,
-    /// Set once this incarnation must give way to the restored one.
+    /// Set once this incarnation must stop, so that the restored one can start.
     pub(crate) committed: SetOnce<RestoreOrder>,
 }
 
