@@ -218,7 +218,7 @@ impl Replay {
         let is_beyond = match command.write {
             Write::Auth(_) => time > self.time_max,
             Write::Tick => store.cut_tick(cluster_time, command, self.revision_max),
-            Write::Txn(_) | Write::Revoke { .. } | Write::RevokeOwned(_)
+            Write::Txn(_) | Write::Revoke { .. } | Write::RevokeOwned(_) | Write::Purge
                 if store.revision() >= self.revision_max =>
             {
                 let mut trial = store.clone();

@@ -12,7 +12,6 @@ use crate::bytes::Bytes;
 use crate::checksum::crc32;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::ops::Range;
 
 /// LZ4 cannot compress by more than this factor.
 const RATIO_MAX: u64 = 256;
@@ -27,13 +26,24 @@ pub trait ReadAt {
 
     /// Fills `buffer` with the bytes from `offset` on.
     ///
+    /// An error of the device does not show that anything is lost, so it must not be returned. A
+    /// driver tries again for a while, and [reports](crate::replica::storage::StorageInput) the
+    /// read as being in progress. If it gives up, it stops the node, and this does not return.
+    ///
     /// # Errors
     ///
-    /// The file is too short or unreadable.
+    /// The file is missing or too short.
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt>;
 
-    /// Makes the next read of these bytes come from the device, if the system has a copy of them.
-    fn uncache(&self, _range: Range<u64>) {}
+    /// Like [`ReadAt::read`], but from the device, even if the system has a copy of the bytes. It
+    /// tries only once, because no request depends on it.
+    ///
+    /// # Errors
+    ///
+    /// The file is missing or too short, or the device has reported an error.
+    fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), ReadFault> {
+        self.read(offset, buffer).map_err(|Corrupt| ReadFault::Corrupt)
+    }
 
     /// Reports that a block of this file has been decompressed to `bytes`.
     fn on_decompressed(&self, _bytes: u64) {}
@@ -54,6 +64,15 @@ impl ReadAt for Bytes {
 /// A file does not have the content that was written to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupt;
+
+/// Why a [read from the device](ReadAt::read_uncached) has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadFault {
+    /// The file does not have the content that was written to it.
+    Corrupt,
+    /// The device has reported an error. The content may well be intact.
+    Device,
+}
 
 /// A file cannot grow any further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

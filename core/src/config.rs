@@ -144,7 +144,7 @@ impl Timing {
 
     /// How long a follower may take to apply a committed entry, or to get an answer from its
     /// leader, before it sends its clients away. An election takes less.
-    pub(crate) fn lag_limit(&self) -> Duration {
+    pub fn lag_limit(&self) -> Duration {
         self.for_raft().lag_limit()
     }
 
@@ -249,8 +249,8 @@ pub struct Limits {
     /// Maximum [work](crate::store::WorkBudget) of one read or command on the main loop. A larger
     /// one becomes a job for the driver.
     pub inline_work_max: usize,
-    /// Maximum number of large results that jobs are building. As many jobs again may read cold
-    /// values for small results, and for watches.
+    /// Maximum number of large results that jobs are building. One tenant may have as many jobs
+    /// again that read cold values for small results, and for watches.
     pub query_jobs_max: usize,
     /// A reply of up to this many bytes needs no reservation. That of its request covers it.
     pub small_reply_bytes_max: usize,
@@ -378,8 +378,8 @@ pub struct ValueLimits {
     /// The memory for large values in bytes. Dirty values count, and may exceed it.
     pub cache_bytes: u64,
     /// The memory for dirty values in bytes. A checkpoint is due at half of it. At three quarters a
-    /// leader holds back puts, and at the limit a node applies no entry until the checkpoint has
-    /// ended.
+    /// leader holds back puts of large values, and at the limit a node applies no entry until the
+    /// checkpoint has ended.
     pub dirty_bytes_max: u64,
     /// A block of a value file or of the journal ends once it has this many bytes. Larger blocks
     /// compress better, and make reading one value slower.

@@ -9,9 +9,11 @@
 
 mod ledger;
 mod queue;
+mod slots;
 
 pub use ledger::{Ledger, Purpose, Room, Share, share_max};
 pub use queue::FairQueue;
+pub(crate) use slots::Slots;
 
 use crate::id::Ticket;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@
 //! deletes a file once nothing holds it any more.
 
 use crate::binary;
-use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace, ReadAt, Sink, Totals};
+use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace, ReadAt, ReadFault, Sink, Totals};
 use crate::bytes::Bytes;
 use crate::checksum::crc32;
 use serde::de::DeserializeOwned;
@@ -180,6 +180,14 @@ pub(crate) struct Scrub {
     bytes: u64,
 }
 
+/// The result of a [`Scrub`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Scrubbed {
+    /// Where the next part begins. After a fault, that is in the next file.
+    pub(crate) next: ScrubPosition,
+    pub(crate) fault: Option<(FileId, ReadFault)>,
+}
+
 impl Scrub {
     /// Up to `bytes` of one of the `files`, from `position` on. Returns `None` after the last file.
     pub(crate) fn next<'a>(
@@ -197,27 +205,28 @@ impl Scrub {
         Some(Self { file, start, bytes })
     }
 
-    /// Reads the part from the device. Returns where the next one begins, and the file if it has
-    /// turned out to be corrupt. A wrong byte shows only at the end of its file.
-    pub(crate) fn run(&self) -> (ScrubPosition, Option<FileId>) {
+    /// Reads the part from the device. A wrong byte shows only at the end of its file.
+    pub(crate) fn run(&self) -> Scrubbed {
         let FileEntry { number, length, checksum: expected, .. } = self.file.entry;
-        let next_file = ScrubPosition { file: number.saturating_add(1), offset: 0, checksum: 0 };
         let end = length.min(self.start.offset + self.bytes);
-        self.file.content.uncache(self.start.offset..end);
+        let end_of_file = |fault: Option<ReadFault>| Scrubbed {
+            next: ScrubPosition { file: number.saturating_add(1), offset: 0, checksum: 0 },
+            fault: fault.map(|fault| (self.file.id(), fault)),
+        };
 
         let mut checksum = self.start.checksum;
         let mut buffer = Vec::new();
         for offset in (self.start.offset..end).step_by(SCRUB_CHUNK_BYTES as usize) {
             buffer.resize(SCRUB_CHUNK_BYTES.min(end - offset) as usize, 0);
-            if self.file.content.read(offset, &mut buffer).is_err() {
-                return (next_file, Some(self.file.id()));
+            if let Err(fault) = self.file.content.read_uncached(offset, &mut buffer) {
+                return end_of_file(Some(fault));
             }
             checksum = crc32(checksum, &buffer);
         }
         if end < length {
-            (ScrubPosition { file: number, offset: end, checksum }, None)
+            Scrubbed { next: ScrubPosition { file: number, offset: end, checksum }, fault: None }
         } else {
-            (next_file, (checksum != expected).then(|| self.file.id()))
+            end_of_file((checksum != expected).then_some(ReadFault::Corrupt))
         }
     }
 }

@@ -37,6 +37,7 @@ mod profile;
 mod queries;
 mod quota;
 mod renewals;
+mod speed_check;
 mod state;
 mod state_check;
 pub mod storage;
@@ -53,6 +54,7 @@ pub use fetches::{Fetch, Fetched, LogRead};
 pub use jobs::{Job, JobKind, JobResult};
 pub use message::{Envelope, PeerBody};
 pub use quota::QuotaMessage;
+pub use speed_check::SpeedMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 
 use crate::api::{Caller, WatchRequest, WatchResponse, Write};
@@ -78,6 +80,7 @@ use crate::replica::profile::Publisher;
 use crate::replica::queries::Queries;
 use crate::replica::quota::Quotas;
 use crate::replica::snapshots::Snapshots;
+use crate::replica::speed_check::SpeedCheck;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
 use crate::replica::storage::{CloneHolder, Storage, StorageInput, StorageTask};
@@ -225,6 +228,9 @@ pub struct Effects {
     /// Long computations. The driver runs each, on any thread and in any order, and reports its
     /// result with [`Input::JobDone`].
     pub jobs: Vec<Job>,
+    /// The [tickets](Job::ticket) of earlier jobs whose results nobody needs any more. The driver
+    /// should [cancel](Job::run_until) those.
+    pub cancelled: Vec<Ticket>,
     /// Work on the checkpoints and the segments. The driver executes it before `write`.
     pub storage: Vec<StorageTask>,
     /// Work on the disk for followers and archivers that lag behind.
@@ -257,6 +263,7 @@ pub struct Replica {
     writes: Writes,
     inquiries: Inquiries,
     tracker: AvailabilityTracker,
+    speed_check: SpeedCheck,
     watchers: Watchers,
     maintenance: Maintenance,
     versions: Versions,
@@ -309,6 +316,7 @@ impl Replica {
             writes: Writes::default(),
             inquiries: Inquiries::default(),
             tracker: AvailabilityTracker::new(now),
+            speed_check: SpeedCheck::default(),
             watchers: Watchers::default(),
             maintenance: Maintenance::default(),
             versions: Versions::default(),
@@ -339,6 +347,7 @@ impl Replica {
             Input::PeerGone(node) => self.hint(Hint::PeerGone(node)),
             Input::PeerLinked(node) => {
                 self.hint(Hint::PeerLinked(node));
+                self.storage.repairs.on_linked(node);
                 // Their withdrawals may have been lost with the old link, or with the old process.
                 for origin in self.writes.take_forwards(node) {
                     self.respond(origin, Err(admission::OVERLOADED));
@@ -435,9 +444,11 @@ impl Replica {
             self.limit_unapplied();
         }
         self.storage.stalls.set_apply(&self.state, stall);
+        self.complete_changes();
 
         // 2. End the attempts that are over, and then retry their calls. Both depend on the
         //    availability. This frees room in the window for step 4.
+        self.check_speed(stall);
         self.update_availability();
         if is_diverged {
             self.abandon_requests();
@@ -450,6 +461,7 @@ impl Replica {
         self.expire_requests();
         self.poll_calls();
         self.effects.fetches.extend(self.spools.release(&self.state));
+        self.help_repairs();
         if !has_store {
             self.report_limits();
             self.start_watch_loads();
@@ -488,6 +500,7 @@ impl Replica {
 
     fn take_effects(&mut self) -> Effects {
         self.storage.take_tasks(&mut self.effects.storage);
+        self.queries.take_cancelled(&mut self.effects.cancelled);
         std::mem::take(&mut self.effects)
     }
 
@@ -557,6 +570,7 @@ impl Replica {
                 self.hint(Hint::Profile(from, incarnation, profile));
             }
             PeerBody::Repair(message) => self.on_repair_message(from, message),
+            PeerBody::Speed(message) => self.on_speed_message(from, message),
             PeerBody::RequestTick => self.ticks.on_request(),
             PeerBody::Quota(message) => self.quotas.on_message(&self.state, from, message),
             PeerBody::StateCheck(message) => self.check_state(|checks, state, actions| {

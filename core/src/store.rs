@@ -34,6 +34,7 @@ mod budget;
 pub mod capacity;
 mod changes;
 mod claims;
+mod comparison;
 mod digest;
 pub mod footprint;
 mod history;
@@ -55,7 +56,7 @@ pub mod watch;
 
 pub use accounts::{Accounts, Unlimited};
 pub(crate) use budget::BYTES_PER_UNIT;
-pub use budget::{ReadError, WorkBudget};
+pub use budget::{CancelFlag, ReadError, WorkBudget};
 
 use crate::api::{Alarm, Backups, Key, Settings};
 use crate::config::Limits;
@@ -67,7 +68,7 @@ use crate::store::lease::Leases;
 use crate::store::mvcc::Mvcc;
 use crate::store::session::Sessions;
 use crate::store::stamp::Stamps;
-use crate::time::ClusterTime;
+use crate::time::{ClusterTime, UnixTime};
 use crate::values::{Value, Values};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -132,6 +133,8 @@ pub struct Purge {
     pub index: Index,
     /// The revision before which it has removed everything.
     pub revision: Revision,
+    /// The time of that revision.
+    pub time: UnixTime,
 }
 
 /// What a node remembers about its history. It does not affect the result of any command.

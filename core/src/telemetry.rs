@@ -136,7 +136,7 @@ impl SentMessage {
             | PeerBody::RequestTick
             | PeerBody::Profile(_)
             | PeerBody::Quota(_) => MessageKind::Forwarded,
-            PeerBody::StateCheck(_) | PeerBody::Repair(_) => return None,
+            PeerBody::StateCheck(_) | PeerBody::Repair(_) | PeerBody::Speed(_) => return None,
         };
         Some(Self { to: envelope.to, kind })
     }

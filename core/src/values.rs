@@ -197,6 +197,13 @@ impl Values {
             values.into_iter().for_each(|(id, bytes)| self.cache.insert_clean(id, bytes));
         }
     }
+
+    /// Caches the cold `values` that a command has compared, for its result and for the next
+    /// command. It makes room first, because nothing else does while a log is replayed.
+    pub(crate) fn cache_compared(&mut self, values: Vec<(ValueId, Bytes)>) {
+        self.cache.shrink(self.limits.cache_bytes, usize::MAX);
+        self.insert_cached(self.files.origin(), values);
+    }
 }
 
 /// The files.

@@ -333,6 +333,7 @@ impl Checker {
                 | PeerBody::Profile(_)
                 | PeerBody::Quota(_)
                 | PeerBody::Repair(_)
+                | PeerBody::Speed(_)
                 | PeerBody::StateCheck(_) => {}
                 PeerBody::Forwarded { response, .. } => {
                     let index = response.as_ref().ok().map(|applied| applied.index);

@@ -3,6 +3,7 @@
 mod checkpoints;
 mod clients;
 mod clones;
+mod cold_tenant;
 mod commands;
 mod counters;
 mod data_loss;
@@ -14,6 +15,7 @@ mod link_phase;
 mod links;
 mod liveness;
 mod operator;
+mod read_outages;
 mod repair_drill;
 mod scripted_clients;
 mod sick_node;
@@ -356,6 +358,14 @@ impl Sim {
         self.trace.hash()
     }
 
+    /// Returns the node whose outgoing connections are all slow until the faults end, if any.
+    pub fn slow_uplink(&self) -> Option<NodeId> {
+        self.connections
+            .slow_uplink
+            .filter(|_| self.options.network.has_connections)
+            .map(|(node, _)| node)
+    }
+
     /// Returns the run's statistics.
     pub fn counters(&self) -> &Counters {
         &self.counters
@@ -447,7 +457,11 @@ impl Sim {
             Event::JobDone(id, start, job) => {
                 let index = self.index_of(id);
                 let node = &self.nodes[index];
-                if node.is_up() && node.starts == start { self.run_job(index, job) } else { Ok(()) }
+                if node.is_up() && node.starts == start {
+                    self.run_or_hold_job(index, job)
+                } else {
+                    Ok(())
+                }
             }
             Event::CheckpointWritten(id) => self.on_checkpoint_written(id),
             Event::CloneReport(id, start, input) => self.on_clone_report(id, start, *input),

@@ -12,7 +12,9 @@ mod pages;
 mod values;
 
 pub(crate) use files::Checkpoint;
-pub(crate) use values::{BadBytes, MISSING, ValueFiles, lacks_a_file, with_bad_bytes};
+pub(crate) use values::{
+    BadBytes, MISSING, ValueFiles, during_outage, lacks_a_file, with_bad_bytes,
+};
 
 use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;

@@ -274,7 +274,7 @@ impl Model {
                 return Err(Error::Compacted { compact_revision: state.compacted });
             }
             Write::Compact { revision } => state.compacted = state.readable(*revision)?,
-            Write::Purge => state.compacted = state.revision,
+            Write::Purge => self.purge(state),
             Write::Raise(alarm) => _ = state.alarms.insert(*alarm),
             Write::Disarm(alarm) => _ = state.alarms.remove(alarm),
             Write::RecordBackup(_) => {}
@@ -311,6 +311,17 @@ impl Model {
         if !draft.changes.is_empty() {
             self.revisions.push(Arc::new((draft.keys, draft.changes.into(), state.stamp.clone())));
         }
+    }
+
+    /// Compacts everything. A revision without changes first takes the place of one with deletes.
+    fn purge(&mut self, state: &mut State) {
+        let last = state.revision;
+        if self.changes(last).iter().any(|change| change.item.value.is_none()) {
+            let unchanged = (self.keys(last).clone(), Default::default(), state.stamp.clone());
+            self.revisions.push(Arc::new(unchanged));
+            state.revision = last.next();
+        }
+        state.compacted = state.revision;
     }
 
     /// Runs a transaction on a copy of the keys. The error of a put takes precedence over that of

@@ -21,6 +21,16 @@ use std::time::Duration;
 /// limit during a long pause.
 const INBOX_MAX: usize = 10_000;
 
+/// A time in which the reads of a node's files hang or fail, although the files are intact.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadOutage {
+    pub(crate) ends_at: Instant,
+    /// Whether the reads fail, and are repeated.
+    pub(crate) has_errors: bool,
+    /// Whether the replica has been told of a read that is in progress.
+    pub(crate) is_reported: bool,
+}
+
 /// A simulated node, which may be up or down.
 #[derive(Clone, Debug)]
 pub struct Node {
@@ -39,6 +49,10 @@ pub struct Node {
     pub(crate) cluster_version_max: u32,
     /// The node never finishes loading its snapshot.
     pub(crate) load_hangs: bool,
+    /// No checkpoint of the node ever ends.
+    pub(crate) checkpoints_hang: bool,
+    /// Set while its reads of files hang or fail.
+    pub(crate) read_outage: Option<ReadOutage>,
     /// The next fsync will fail.
     pub(crate) sync_fails: bool,
     /// The last entry that the node had on disk before a backup was restored.
@@ -93,6 +107,8 @@ impl Node {
             has_initial_members: disk.is_initial_member(),
             cluster_version_max,
             load_hangs: false,
+            checkpoints_hang: false,
+            read_outage: None,
             sync_fails: false,
             last_before_rollback: EntryId::default(),
             stale_response_term: Term::default(),
@@ -268,6 +284,7 @@ impl Node {
         self.loading = None;
         self.checkpoints = Checkpoints::default();
         self.is_short_of_memory = false;
+        self.read_outage = None;
         self.spools.clear();
         self.spooled_at = None;
         self.paused = None;

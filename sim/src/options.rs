@@ -185,6 +185,13 @@ pub enum Sickness {
     Paused,
     /// It restarts and, if it has a snapshot, never finishes loading it.
     SlowLoad,
+    /// Its reads of files do not return, and a write compares a cold value.
+    HungReads,
+    /// Its checkpoints never end.
+    HungCheckpoints,
+    /// The reads of all nodes hang for a while, as on storage that they share. No node is sick
+    /// afterwards.
+    SharedOutage,
 }
 
 /// Faults that aim at rare states. The default disables them.
@@ -505,13 +512,28 @@ impl Options {
 
     /// Adds etcd's clients, patient ones, contenders, readers and a sick node, each to some seeds.
     fn with_client_kinds(mut self, focus: Focus) -> Self {
-        use Sickness::{CutFromLeader, CutOff, FullDisk, HungDisk, Paused, Removed, SlowLoad};
+        use Sickness::{
+            CutFromLeader, CutOff, FullDisk, HungCheckpoints, HungDisk, HungReads, Paused, Removed,
+            SharedOutage, SlowLoad,
+        };
         let random = &mut Random::new(self.seed, Purpose::ClientOptions);
         let (Some(faults), Some(workload)) = (&mut self.faults, &mut self.workload) else {
             return self;
         };
-        let all = [FullDisk, HungDisk, CutOff, CutFromLeader, Removed, Paused, SlowLoad];
-        faults.sickness = random.chance(400_000).then(|| random.pick(&all));
+        let all = [
+            FullDisk,
+            HungDisk,
+            CutOff,
+            CutFromLeader,
+            Removed,
+            Paused,
+            SlowLoad,
+            HungReads,
+            HungReads,
+            HungCheckpoints,
+            SharedOutage,
+        ];
+        faults.sickness = random.chance(600_000).then(|| random.pick(&all));
         workload.etcd_ppm = random.pick(&[0, 300_000, 900_000]);
         workload.patient_ppm = random.pick(&[0, 300_000, 700_000]);
         let Some(store) = &mut workload.store else { return self };

@@ -225,6 +225,10 @@ points! {
     StartedWithoutValueFile 20: "a node started although it could not open a value file",
     RestartedForRepair 500: "a node started again, because its log compared a corrupt value",
     RepairDrillStarted 10: "a member of a recovered cluster lost a value file",
+    RepairedBesideDeadMember 50: "a member repaired a value file while another one was down",
+    ReadHung 30: "a job waited for a read that hung or failed",
+    FoundSlow 50: "a node whose reads hung found that another was much faster",
+    ColdWorkRequested 10: "a tenant compared, kept and sorted large values",
     JobStalled 20: "a slow disk held up a job for several election timeouts",
     UndersizedNodeRefused 200: "a node that had lost its data was refused as too small",
     CacheEmptied 20: "a node emptied its cache for lack of memory",
@@ -378,6 +382,8 @@ points! {
     RecipeDiedWithNode 20: "a node crashed while it ran a lock call",
     ServedBesideSickNode 10: "clients were served while one node stayed sick",
     SickLeader 50: "the node that stayed sick was the leader",
+    LeaderReadsHung 200: "the reads of the leader hung for good",
+    AllReadsHung 200: "the reads of all nodes hung for a while",
     SickLearnerRemoved 1000: "a learner was removed while it had clients",
 
     // Users, roles and permissions.

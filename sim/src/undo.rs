@@ -105,6 +105,11 @@ impl UndoDisk {
         self.excused = self.excused.max(revision);
     }
 
+    /// Whether the node has applied an admission at any time.
+    pub(crate) fn was_admitted(&self) -> bool {
+        self.is_admitted.is_some()
+    }
+
     /// Records whether the node has applied its admission, and what it has `compacted`.
     pub(crate) fn note_admission(&mut self, is_admitted: bool, compacted: Revision) {
         if !is_admitted || self.is_admitted != Some(true) {

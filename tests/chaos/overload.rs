@@ -4,12 +4,14 @@
 //! is a few [`flood`]s at once. Each flood calls one of the [`methods`], with requests that
 //! [`protobuf`], [`frames`] or [`routes`] build from [`values`]. They are encoded once, as a
 //! [`payload`], and the [`attacker`] sends them. Some floods [`corruption`] their messages, or
-//! write their own [`http2`] frames. All the while, the [`bystander`] must be served, and each
-//! node's [`heap`] must stay within what it has accounted for.
+//! write their own [`http2`] frames, and some ask for [`cold`] values. All the while, the
+//! [`bystander`] must be served, and each node's [`heap`] must stay within what it has accounted
+//! for.
 
 mod attacker;
 mod bystander;
 mod cluster;
+mod cold;
 mod corruption;
 mod data;
 mod flood;
@@ -65,6 +67,9 @@ pub(crate) struct Options {
     /// The memory of each node. By default, most clusters have 256 MiB, and the others 1,024.
     #[arg(long, value_name = "MIB", requires = "overload")]
     memory: Option<u64>,
+    /// The cache of each node, such as 64KiB. By default, it follows from the memory.
+    #[arg(long, value_name = "SIZE", requires = "overload")]
+    cache_size: Option<String>,
     /// Continues with a new cluster after a failure.
     #[arg(long, requires = "overload")]
     keep_going: bool,
@@ -144,7 +149,9 @@ impl Search<'_> {
         let binary = self.options.search.binary.clone();
         let binary = binary.unwrap_or_else(|| raft_kv_launcher::binary("raft-kv"));
         let memory_mib = self.options.search.memory.unwrap_or(memory_mib);
-        AttackedCluster::start(dir, binary, self.options.tls.unwrap_or(has_tls), memory_mib).await
+        let has_tls = self.options.tls.unwrap_or(has_tls);
+        let cache_size = self.options.search.cache_size.clone();
+        AttackedCluster::start(dir, binary, has_tls, memory_mib, cache_size).await
     }
 
     async fn measure_baseline(&mut self, dir: &Path) -> Result<(), String> {
@@ -253,6 +260,7 @@ impl Search<'_> {
             self.latest.as_ref().map(|floods| format!(" --attack {floods}")),
             self.options.tls.map(|tls| format!(" --tls {}", if tls { "yes" } else { "no" })),
             self.options.search.memory.map(|mib| format!(" --memory {mib}")),
+            self.options.search.cache_size.as_ref().map(|size| format!(" --cache-size {size}")),
             self.options.search.binary.as_ref().map(|it| format!(" --binary {}", it.display())),
         ];
         let flags: String = flags.into_iter().flatten().collect();
@@ -270,10 +278,11 @@ impl Search<'_> {
         let (Some(baseline), Some(worst)) = (self.baseline, self.p99s.last()) else { return };
         println!(
             "The bystander's p99: {} ms beside the ordinary load, {:.1} times that beside the \
-             median attack, {:.1} times beside the worst; over 5 times beside {} attacks",
+             median attack, {:.1} times beside the worst ({} ms); over 5 times beside {} attacks",
             baseline.as_millis(),
             self.p99s[attacks / 2].div_duration_f64(baseline),
             worst.div_duration_f64(baseline),
+            worst.as_millis(),
             self.p99s.iter().filter(|p99| **p99 > baseline * 5).count(),
         );
     }

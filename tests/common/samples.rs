@@ -22,7 +22,9 @@ use raft_kv_core::raft::{
     NotReady, Payload, Profile, RoleName, SnapshotMeta, StepDownReason, VoteRejection,
 };
 use raft_kv_core::replica::storage::DiskCapacity;
-use raft_kv_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
+use raft_kv_core::replica::{
+    PeerBody, QuotaMessage, SpeedMessage, StateCheckId, StateCheckMessage,
+};
 use raft_kv_core::request::{
     Applied, Changed, Consistency, EntryContent, EntrySummary, FollowerProgress, FollowerStatus,
     LogExcerpt, Reply, Request, Resources, Response, Stall, StateCheckResult, StateCheckStatus,
@@ -350,6 +352,13 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("withdraw".to_owned(), PeerBody::Withdraw { ticket: Ticket(12) }));
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
     bodies.push(("request tick".to_owned(), PeerBody::RequestTick));
+    let speed = SpeedMessage::Answer {
+        applied: Index(901),
+        read_time: std::time::Duration::from_micros(250),
+        checkpoint_time: std::time::Duration::from_secs(2),
+    };
+    bodies.push(("speed question".to_owned(), PeerBody::Speed(SpeedMessage::Question)));
+    bodies.push(("speed answer".to_owned(), PeerBody::Speed(speed)));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
     let space = QuotaMessage::Disk(DiskCapacity { size: 8192, available: 4096 });
     bodies.push(("disk space".to_owned(), PeerBody::Quota(space)));
@@ -1018,7 +1027,7 @@ fn status() -> Status {
         waits: Waits {
             waited_us: [1, 2, 3, 4],
             refused_for: Some(Wait::Checkpoint),
-            stalled_us: [5, 6, 7, 8, 9],
+            stalled_us: [5, 6, 7, 8, 9, 10],
             stalled_for: Some(Stall::Garbage),
         },
         state_check: StateCheckStatus {

@@ -277,6 +277,7 @@ impl Cluster {
                 reply,
                 watch,
                 jobs,
+                cancelled: _,
                 storage: _,
                 fetches,
                 events,

@@ -127,6 +127,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
         PeerBody::RequestTick => "RequestTick".to_owned(),
         PeerBody::Profile(profile) => format!("Profile {}", profile.name),
         PeerBody::Repair(_) => "Repair".to_owned(),
+        PeerBody::Speed(_) => "Speed".to_owned(),
         PeerBody::Quota(message) => format!("Quota {message:?}"),
         PeerBody::StateCheck(message) => format!("StateCheck {message:?}"),
     }

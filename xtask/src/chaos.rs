@@ -8,7 +8,8 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask chaos --minutes M [--seed S] [--nodes 3|5] [--tls yes|no] [--only TEXT]
                          [--network] [--stale-reads]
        cargo xtask chaos --overload --minutes M [--seed S] [--tls yes|no] [--only TEXT]
-                         [--attack FLOOD,...] [--memory MIB] [--binary FILE] [--keep-going]
+                         [--attack FLOOD,...] [--memory MIB] [--cache-size SIZE]
+                         [--binary FILE] [--keep-going]
 
 Runs clusters of release-built nodes under client load and injects faults:
 kill -9, SIGSTOP, cut, lossy, slow and reset links, full, slow and failing disks,
@@ -51,8 +52,10 @@ for, whether it has refused work, and the bystander's latency.
 
   --seed S             start with the cluster that was printed with this seed
   --attack FLOOD,...   run only these floods on it; omit some to find the cause
-  --only TEXT          only methods with this name, such as 'grpc KV' or ws-json
+  --only TEXT          only methods with this name, such as 'grpc KV', ws-json
+                       or cold
   --memory MIB         give every node this much memory
+  --cache-size SIZE    give every node this cache; with 64KiB, most values are cold
   --binary FILE        attack another build of raft-kv
   --keep-going         continue with a new cluster after a failure
 ";

@@ -122,10 +122,22 @@ impl Node {
             replica.step(now, Input::Wake);
         }
         // Every field is named, so that a new kind of work cannot escape the counts.
-        let Effects { write, load, send, reply, watch, jobs, storage, fetches, events, dropped } =
-            replica.effects_within(now, &mut Unlimited);
+        let Effects {
+            write,
+            load,
+            send,
+            reply,
+            watch,
+            jobs,
+            cancelled,
+            storage,
+            fetches,
+            events,
+            dropped,
+        } = replica.effects_within(now, &mut Unlimited);
         drop((events, dropped));
         assert!(load.is_none() && fetches.is_empty(), "no follower falls behind");
+        assert!(cancelled.is_empty(), "no client leaves");
         let is_report = |task: &StorageTask| matches!(task, StorageTask::ReleaseUndo { .. });
         assert!(
             storage.iter().all(is_report),

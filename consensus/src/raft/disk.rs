@@ -24,7 +24,7 @@ pub enum DiskHealth {
     Full,
     /// The disk has completed no write for the request timeout, so it is too slow to serve any
     /// request. Installing a leader's snapshot is exempt, since it waits for a local one to be
-    /// saved.
+    /// saved. An application may report a read that hangs in the same way.
     Hung,
 }
 

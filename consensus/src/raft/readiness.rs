@@ -31,7 +31,7 @@ pub enum NotReady {
     CatchingUp,
     /// The node's disk is full.
     DiskFull,
-    /// The node's disk does not complete writes.
+    /// The node's disk does not complete a write or a read.
     DiskHung,
     /// The node has stopped, because its state differs from the majority's.
     Diverged,
@@ -39,6 +39,9 @@ pub enum NotReady {
     CannotCommit,
     /// The node hears its leader, which has long left a request of it unanswered.
     Unanswered,
+    /// The node's state machine waits for its storage much longer than that of another voter. Raft
+    /// cannot know this, so only the application adds it.
+    Slow,
 }
 
 impl fmt::Display for NotReady {
@@ -58,6 +61,7 @@ impl fmt::Display for NotReady {
             Self::DiskHung => "the disk is hung; check the device",
             Self::CannotCommit => "this leader cannot commit; check the followers' links and disks",
             Self::Unanswered => "the leader does not answer this node; check the link to it",
+            Self::Slow => "the node is much slower than another member; check its disk and CPU",
             Self::Diverged => {
                 "the node has stopped, because its state differs from the majority's; stop it, \
                  move its data directory away, and start it with --no-bootstrap"

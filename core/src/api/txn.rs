@@ -378,6 +378,15 @@ impl Txn {
         })
     }
 
+    /// Whether any branch puts a value of more than `bytes`.
+    pub(crate) fn puts_more_than(&self, bytes: usize) -> bool {
+        self.operations().any(|op| match op {
+            Op::Put(put) => put.value.as_ref().is_some_and(|value| value.len() > bytes),
+            Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => false,
+            Op::Txn(nested) => nested.puts_more_than(bytes),
+        })
+    }
+
     /// Counts the comparisons and operations, including nested ones.
     pub fn shape(&self) -> Shape {
         let mut shape = Shape::default();

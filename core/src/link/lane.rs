@@ -48,6 +48,7 @@ impl Lane {
             | PeerBody::Withdraw { .. } => Self::Clients,
             PeerBody::Subscribe
             | PeerBody::RequestTick
+            | PeerBody::Speed(_)
             | PeerBody::StateCheck(_)
             | PeerBody::Quota(_)
             | PeerBody::Profile(_) => Self::Urgent,

@@ -1,7 +1,9 @@
 //! Applies committed entries to the store, and responds to the writes that proposed them.
 
 use crate::api::{Caller, Command, Outcome, Write};
+use crate::blocks::ReadFault;
 use crate::error::Error;
+use crate::files::Scrubbed;
 use crate::id::{EntryId, Index};
 use crate::raft::{LogSize, Payload};
 use crate::replica::jobs::{Answer, Done, Job, JobResult};
@@ -13,7 +15,7 @@ use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 
 impl Replica {
     /// Applies a bounded number of committed entries, so that heartbeats are not delayed. Returns
-    /// what holds up the next one, if it has to wait for the storage.
+    /// what holds up the next one, if it has to wait for a job or for the storage.
     pub(super) fn apply(&mut self) -> Option<Stall> {
         for count in 0..self.state.config.limits.apply_entries_max {
             if !self.has_entry_to_apply()
@@ -35,9 +37,6 @@ impl Replica {
             let time = entry.time;
             let Payload::Command(bytes) = &entry.payload else {
                 self.advance_applied(id);
-                if let Some((origin, Some(preview))) = self.pending.take_change(id) {
-                    self.respond(origin, Ok(Reply::changed(preview, Some(index))));
-                }
                 continue;
             };
             let command = Command::decode(bytes).expect("cannot decode a committed command");
@@ -55,7 +54,7 @@ impl Replica {
                 self.start_job(Job::apply(self.state.store.clone(), id, time, command));
             }
         }
-        None
+        self.state.applying.map(|_| Stall::Job)
     }
 
     /// Prefetches the keys of a batch of committed entries.
@@ -132,7 +131,7 @@ impl Replica {
                 self.on_answer(answer);
             }
             Done::Loaded { answers, origin, values } => {
-                self.queries.end_load();
+                self.queries.end_load(answers[0].ticket);
                 self.state.store.values_mut().insert_cached(origin, values);
                 answers.into_iter().for_each(|answer| self.on_answer(answer));
             }
@@ -141,10 +140,13 @@ impl Replica {
                 self.watchers.on_loaded(load, &self.state.store, &mut self.effects.watch);
                 corruption.into_iter().for_each(|corruption| self.on_corruption(corruption));
             }
-            Done::Scrubbed { next, corrupt } => {
+            Done::Scrubbed(Scrubbed { next, fault }) => {
                 self.storage.scrubber.on_done(&self.state, next);
-                corrupt.into_iter().for_each(|file| self.on_corrupt_file(file));
+                if let Some((file, ReadFault::Corrupt)) = fault {
+                    self.on_corrupt_file(file);
+                }
             }
+            Done::Probed { is_readable } => self.on_probed(is_readable),
             Done::Scanned { origin, file, lost } => self.on_scanned(origin, file, lost),
             Done::Copied { to, message, corruption } => {
                 self.storage.donor.on_answered();
@@ -181,7 +183,7 @@ impl Replica {
         match command.write {
             Write::Tick | Write::RenewAll => self.ticks.on_applied(id, self.state.raft.term()),
             Write::Configure(_) => {
-                if let Some((origin, _)) = self.pending.take_change(id) {
+                if let Some(origin) = self.pending.take_upgrade(id) {
                     self.respond(origin, Ok(Reply::Done { revision: self.state.store.revision() }));
                 }
             }

@@ -25,9 +25,9 @@ pub enum Availability {
     /// The node has had no leader for longer than an election takes, and knows of none elsewhere.
     /// Its watches report no progress. The driver ends the streams that asked for a leader.
     Isolated,
-    /// The node cannot apply the cluster's writes, or gets no answers from its leader. It has ended
-    /// its watches, and retries no calls. The driver disconnects the clients that would not move to
-    /// another node by themselves.
+    /// The node cannot apply the cluster's writes, is much slower than another member, or gets no
+    /// answers from its leader. It has ended its watches, and retries no calls. The driver
+    /// disconnects the clients that would not move to another node by themselves.
     Unavailable,
 }
 
@@ -45,6 +45,8 @@ pub(super) struct AvailabilityTracker {
     target_at: Instant,
     /// Set when a target is missed, until one is reached in time.
     is_behind: bool,
+    /// The latest result of the [speed check](super::speed_check).
+    is_slow: bool,
     /// When peers first and last said that they have a leader, and when this node last asked.
     peer_has_leader_at: Option<(Instant, Instant)>,
     asked_at: Instant,
@@ -96,12 +98,14 @@ impl AvailabilityTracker {
 
     /// Whether this is a follower that will not apply new entries soon.
     pub(super) fn is_apply_blocked(&self, state: &State) -> bool {
-        !state.is_leader() && (state.raft.inspect().is_receiving_snapshot() || self.is_behind)
+        !state.is_leader()
+            && (state.raft.inspect().is_receiving_snapshot() || self.is_behind || self.is_slow)
     }
 
     /// Updates the availability. Heartbeats and election timeouts wake a node often enough that
     /// this needs no deadline of its own. Returns whether to ask the voters if they have a leader.
-    pub(super) fn update(&mut self, state: &State) -> bool {
+    pub(super) fn update(&mut self, state: &State, is_slow: bool) -> bool {
+        self.is_slow = is_slow;
         let now = state.now;
         let timeout = state.config.timing.election_timeout_max;
         let grace = timeout * GRACE_TIMEOUTS;
@@ -131,6 +135,7 @@ impl AvailabilityTracker {
         let is_cut_off = peer_has_leader_at.is_some_and(|(first, last)| last - first >= timeout);
         // A follower with a hung disk applies from memory for a while, so its calls can finish.
         let is_behind = is_behind
+            || (is_slow && !state.is_leader())
             || state.raft.inspect().is_unanswered()
             || (state.raft.inspect().disk_health() == DiskHealth::Hung
                 && !state.is_leader()
@@ -152,7 +157,8 @@ impl AvailabilityTracker {
         let now = state.now;
         let commit = state.raft.inspect().known_commit();
         let is_leader = state.is_leader();
-        // No other node is ahead of the leader, and a large command delays all nodes alike.
+        // The commit index does not show whether the others are any faster than a leader, or than a
+        // job. The speed check finds that out.
         if is_leader || state.applying.is_some() {
             self.target_at = now;
         }

@@ -1,10 +1,12 @@
-//! Carries out what the [storage](super::storage) decides about the store's files: adopts new
+//! Executes what the [storage](super::storage) decides about the store's files: adopts new
 //! ones, shrinks the cache and the undo history, and runs scrubs and repairs.
 
 use crate::files::{FileId, FileKind};
 use crate::id::{Index, NodeId};
 use crate::replica::jobs::Job;
-use crate::replica::storage::{Consequence, Message, RepairMessage, RepairStep, StorageInput};
+use crate::replica::storage::{
+    Consequence, Copies, Donor, Message, RepairMessage, RepairStep, StorageInput,
+};
 use crate::replica::{PeerBody, Replica};
 use crate::store::journal::undo::Removal;
 use crate::store::references::NamedValue;
@@ -124,11 +126,7 @@ impl Replica {
     /// Stops applying, because the next entry compares a value that cannot be read.
     pub(super) fn on_corruption_in_entry(&mut self, file: CorruptFile) {
         self.on_corruption(file);
-        let has_failed_before = self.storage.repairs.block_apply(&self.state, file);
-        // A leader that has already failed to get the value leaves the clients to another node.
-        if has_failed_before && self.state.is_leader() {
-            let _ = self.state.raft.transfer(self.state.now, None);
-        }
+        self.storage.repairs.block_apply(&self.state, file);
     }
 
     /// Takes the next steps of the scrubbing and of a repair, if they are due.
@@ -140,7 +138,11 @@ impl Replica {
             Some(RepairStep::Scan(file)) => {
                 self.start_job(Job::scan(self.state.store.clone(), file));
             }
-            Some(RepairStep::Send(to, message)) => self.send(to, PeerBody::Repair(message)),
+            Some(RepairStep::Send(requests)) => {
+                requests
+                    .into_iter()
+                    .for_each(|(to, request)| self.send(to, PeerBody::Repair(request)));
+            }
             Some(RepairStep::Complete(file)) => {
                 self.state.store.values_mut().complete_repair(file);
                 self.storage.checkpoints.request_flush();
@@ -155,25 +157,37 @@ impl Replica {
         let is_current =
             origin == values.files().origin() && !self.state.raft.inspect().is_loading();
         lost.retain(|value| is_current && !values.add_copy_from_cache(file, value.handle));
-        self.storage.repairs.on_scanned(&self.state, file, is_current.then_some(lost));
+        self.storage.repairs.on_scanned(file, is_current.then_some(lost));
     }
 
     pub(super) fn on_repair_message(&mut self, from: NodeId, message: RepairMessage) {
         match message.0 {
-            Message::Request(request) => {
-                if self.state.has_complete_state() && self.storage.donor.accept(&self.state, from) {
-                    let may_resync = !self.storage.repairs.blocks_apply()
-                        && self.storage.donor.permits_resync(&self.state, &request);
-                    let store = self.state.store.clone();
-                    let bytes_max = self.state.config.limits.snapshot_chunk_bytes;
-                    self.start_job(Job::copy(store, from, request, bytes_max, may_resync));
-                }
-            }
+            Message::Request(request) => self.storage.donor.accept(&self.state, from, request),
             Message::Copies { number, values: copies, may_resync } => {
                 let values = self.state.store.values_mut();
                 let add = |file, handle, bytes| values.add_copy(file, handle, bytes);
-                self.storage.repairs.on_copies(from, number, copies, may_resync, add);
+                let copies = Copies { number, values: copies, may_resync };
+                self.storage.repairs.on_copies(from, copies, add);
             }
+        }
+    }
+
+    /// Starts to read the values that another member has lost, or says at once that this node
+    /// cannot.
+    pub(super) fn help_repairs(&mut self) {
+        if !self.storage.donor.has_requests() {
+            return;
+        }
+        if !Donor::has_store(&self.state) || self.storage.has_hung_read(&self.state) {
+            for (to, request) in self.storage.donor.take_waiting() {
+                self.send(to, PeerBody::Repair(request.refusal()));
+            }
+        } else if let Some((to, request)) = self.storage.donor.next_request() {
+            let may_resync = !self.storage.repairs.blocks_apply()
+                && self.storage.donor.permits_resync(&self.state, &request);
+            let store = self.state.store.clone();
+            let bytes_max = self.state.config.limits.snapshot_chunk_bytes;
+            self.start_job(Job::copy(store, to, request, bytes_max, may_resync));
         }
     }
 }

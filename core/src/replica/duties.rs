@@ -1,20 +1,69 @@
-//! Carries out what the parts decide when no client has asked for anything.
+//! Executes what the parts decide when no client has asked for anything.
 
+use crate::id::NodeId;
 use crate::raft::Hint;
 use crate::replica::jobs::Job;
+use crate::replica::speed_check::{Decision, SpeedMessage};
 use crate::replica::state::State;
 use crate::replica::state_check::{Action, StateCheckMessage, StateChecks};
 use crate::replica::{Availability, PeerBody, Replica};
+use crate::request::Stall;
 use crate::store::Accounts;
 
+/// How many bytes a node reads to find out how fast its disk is.
+const PROBE_BYTES: u64 = 4 << 10;
+
 impl Replica {
+    /// Compares this node with the others if it waits for long, and gives up the leadership if it
+    /// is slow. `stall` is what holds up its next entry.
+    pub(super) fn check_speed(&mut self, stall: Option<Stall>) {
+        self.storage.time_checkpoint(&self.state);
+        let disk = self.storage.disk_waits(&self.state);
+        let Decision { should_ask, transferee } = self.speed_check.update(&self.state, stall, disk);
+        if should_ask {
+            let voters = self.state.raft.configuration().all_voters();
+            for to in Vec::from_iter(voters.filter(|to| *to != self.state.config.id)) {
+                self.send(to, PeerBody::Speed(SpeedMessage::Question));
+            }
+        }
+        if transferee.is_some() {
+            // The check proposes another transfer if this one cannot start.
+            let _ = self.state.raft.transfer(self.state.now, transferee);
+        }
+    }
+
+    pub(super) fn on_speed_message(&mut self, from: NodeId, message: SpeedMessage) {
+        match message {
+            SpeedMessage::Question if self.speed_check.on_question(&self.state, from) => {
+                match self.state.store.probe(PROBE_BYTES) {
+                    Some(part) => self.start_job(Job::probe(part)),
+                    None => self.on_probed(true),
+                }
+            }
+            SpeedMessage::Question => {}
+            SpeedMessage::Answer { applied, read_time, checkpoint_time } => {
+                self.speed_check.on_answer(&self.state, from, applied, read_time, checkpoint_time);
+            }
+        }
+    }
+
+    /// Answers the questions about this node's speed.
+    pub(super) fn on_probed(&mut self, is_readable: bool) {
+        let disk = self.storage.disk_waits(&self.state);
+        let (answer, askers) = self.speed_check.on_probed(&self.state, is_readable, disk);
+        askers.into_iter().for_each(|to| self.send(to, PeerBody::Speed(answer)));
+    }
+
     pub(super) fn update_availability(&mut self) {
-        if self.tracker.update(&self.state) {
+        if self.tracker.update(&self.state, self.speed_check.is_slow()) {
             self.hint(Hint::PollVoters);
         }
         if self.availability() == Availability::Unavailable {
             let error = self.tracker.unavailable_error(&self.state);
             self.watchers.end_all(&error, &self.state.store, &mut self.effects.watch);
+            if self.speed_check.is_slow() {
+                self.abandon_blocked_queries();
+            }
         }
     }
 
@@ -28,7 +77,8 @@ impl Replica {
 
     /// Starts the jobs that read the cold values of watch responses.
     pub(super) fn start_watch_loads(&mut self) {
-        while let Some(load) = self.watchers.start_load(self.state.config.limits.query_jobs_max) {
+        while let Some(load) = self.watchers.start_load(self.state.config.limits.query_jobs_max + 1)
+        {
             self.start_job(Job::watch_load(load));
         }
     }

@@ -25,7 +25,8 @@ pub(super) fn read(state: &State, caller: &Caller, first: Index) -> LogExcerpt {
     let summary = |index: Index| {
         let entry = log.entry(index)?;
         let may_read = |key: &Bytes| {
-            index <= permissions_end
+            // An entry from before a purge may name a key that has been deleted.
+            (state.store.last_purge().index..=permissions_end).contains(&index)
                 && state.store.auth().require_read(caller, &KeyRange::Key(key.clone())).is_ok()
         };
         Some(EntrySummary { index, term: entry.term, content: content(&entry.payload, may_read) })

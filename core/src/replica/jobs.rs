@@ -12,13 +12,13 @@ use crate::api::{Caller, Command, Outcome, Read, Receipt, Shape, Txn, TxnOutcome
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;
-use crate::files::{FileId, Scrub, ScrubPosition};
+use crate::files::{Scrub, Scrubbed};
 use crate::id::{EntryId, Index, NodeId, Ticket};
 use crate::replica::storage::{RepairMessage, Request};
 use crate::request::Reply;
 use crate::store::references::{NamedValue, lost_values};
 use crate::store::watch::WatchLoad;
-use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
+use crate::store::{BYTES_PER_UNIT, CancelFlag, ReadError, Store, WorkBudget};
 use crate::time::ClusterTime;
 use crate::values::{CorruptFile, ValueId, ValueReader};
 use std::time::Duration;
@@ -67,6 +67,8 @@ pub enum JobKind {
     WatchLoad,
     /// Verifies a part of a file.
     Scrub,
+    /// Reads a few bytes from the device, to find out how fast it is.
+    Probe,
     /// Lists the values that a corrupt file has lost.
     Scan,
     /// Reads the values that another member has lost.
@@ -76,7 +78,7 @@ pub enum JobKind {
 impl JobKind {
     /// Whether such a job has a clone of the store, and not only some of its files.
     pub(super) fn holds_clone(self) -> bool {
-        !matches!(self, Self::WatchLoad | Self::Scrub)
+        !matches!(self, Self::WatchLoad | Self::Scrub | Self::Probe)
     }
 }
 
@@ -106,6 +108,7 @@ enum Task {
     },
     WatchLoad(WatchLoad),
     Scrub(Scrub),
+    Probe(Scrub),
     Scan {
         store: Store,
         file: u64,
@@ -151,7 +154,8 @@ pub(super) enum Done {
     Loaded { answers: Vec<Answer>, origin: Index, values: Vec<(ValueId, Bytes)> },
     Hashed(u32),
     WatchValuesLoaded { load: WatchLoad, misses: u64, corruption: Option<CorruptFile> },
-    Scrubbed { next: ScrubPosition, corrupt: Option<FileId> },
+    Scrubbed(Scrubbed),
+    Probed { is_readable: bool },
     Scanned { origin: Index, file: u64, lost: Vec<NamedValue> },
     Copied { to: NodeId, message: RepairMessage, corruption: Option<CorruptFile> },
 }
@@ -266,8 +270,10 @@ impl JobSource {
             budget = budget.renewed(self.limits.inline_work_max);
             budget.limit_result(usize::MAX, room);
             answers.push(self.answer((*ticket, query), &mut budget));
-            values
-                .extend(budget.take_loaded().into_iter().inspect(|loaded| room -= loaded.1.len()));
+            for (id, bytes) in budget.take_loaded() {
+                room = room.saturating_sub(bytes.len());
+                values.push((id, bytes));
+            }
         }
         Done::Loaded { answers, origin: self.store.values().files().origin(), values }
     }
@@ -306,6 +312,10 @@ impl Job {
         Self(Box::new(Task::Scrub(step)))
     }
 
+    pub(super) fn probe(part: Scrub) -> Self {
+        Self(Box::new(Task::Probe(part)))
+    }
+
     pub(super) fn scan(store: Store, file: u64) -> Self {
         Self(Box::new(Task::Scan { store, file }))
     }
@@ -329,14 +339,27 @@ impl Job {
             Task::Hash { .. } => JobKind::Hash,
             Task::WatchLoad(_) => JobKind::WatchLoad,
             Task::Scrub(_) => JobKind::Scrub,
+            Task::Probe(_) => JobKind::Probe,
             Task::Scan { .. } => JobKind::Scan,
             Task::Copy { .. } => JobKind::Copy,
         }
     }
 
+    /// The request for which alone the job works, if [`Effects::cancelled`](super::Effects) may
+    /// name it later.
+    pub fn ticket(&self) -> Option<Ticket> {
+        if let Task::Query { ticket, .. } = *self.0 { Some(ticket) } else { None }
+    }
+
     /// Does the work. This may take seconds, and touches nothing outside the job but the node's
     /// files.
     pub fn run(self) -> JobResult {
+        self.run_until(CancelFlag::default())
+    }
+
+    /// Like [`Job::run`], but a job with a [ticket](Job::ticket) ends early once `flag` is
+    /// cancelled. The driver must step its result all the same.
+    pub fn run_until(self, flag: CancelFlag) -> JobResult {
         let kind = self.kind();
         let done = match *self.0 {
             Task::Apply { mut store, id, time, command } => {
@@ -345,7 +368,7 @@ impl Job {
             }
             Task::Hash { store, round } => Done::Hashed(store.state_hash(round)),
             Task::Query { source, ticket, query, reserved } => {
-                let mut budget = WorkBudget::new(usize::MAX);
+                let mut budget = WorkBudget::until(flag);
                 let items = source.limits.inline_work_max.saturating_mul(UNRESERVED_FACTOR);
                 let bytes = reserved.bytes.saturating_add(source.unreserved_bytes());
                 budget.limit_result(reserved.items.saturating_add(items), bytes);
@@ -357,10 +380,8 @@ impl Job {
                 let corruption = load.run(&mut reader).err();
                 Done::WatchValuesLoaded { load, misses: reader.values, corruption }
             }
-            Task::Scrub(step) => {
-                let (next, corrupt) = step.run();
-                Done::Scrubbed { next, corrupt }
-            }
+            Task::Scrub(step) => Done::Scrubbed(step.run()),
+            Task::Probe(part) => Done::Probed { is_readable: part.run().fault.is_none() },
             Task::Scan { store, file } => {
                 let origin = store.values().files().origin();
                 let lost = lost_values(&store, file);

@@ -63,7 +63,7 @@ struct DiskPage {
 /// Whether `caller` may read the page `after` an entry, and that begins on the disk.
 pub(super) fn is_on_disk(state: &State, caller: &Caller, after: Index) -> bool {
     let log = state.raft.log();
-    (log.start().index..log.base().index).contains(&after)
+    (start(state)..log.base().index).contains(&after)
         && !state.raft.inspect().is_loading()
         && state.store.auth().require_root(caller).is_ok()
 }
@@ -146,7 +146,7 @@ impl PageEnds {
         fetched: Option<&DiskPage>,
     ) -> Result<Option<Segment>, Error> {
         let log = state.raft.log();
-        if !(log.start().index..=state.applied.index).contains(&after) {
+        if !(start(state)..=state.applied.index).contains(&after) {
             return Ok(None);
         }
         let Some(mut entries) = fetched.map_or(Some(Vec::new()), |page| page.entries.clone())
@@ -206,4 +206,10 @@ impl PageEnds {
 fn head(state: &State) -> Point {
     let mark = Point::mark(state.applied.term, state.applied_time());
     Point::new(state.applied.index, mark, &state.store)
+}
+
+/// The index after which pages may begin. The entries before a purge have the purged data.
+fn start(state: &State) -> Index {
+    let before_purge = Index(state.store.last_purge().index.0.saturating_sub(1));
+    state.raft.log().start().index.max(before_purge)
 }

@@ -8,7 +8,7 @@ use crate::fair::Flow;
 use crate::id::{Incarnation, NodeId, Term, Ticket};
 use crate::raft::{Message, Profile};
 use crate::replica::storage::RepairMessage;
-use crate::replica::{QuotaMessage, StateCheckMessage};
+use crate::replica::{QuotaMessage, SpeedMessage, StateCheckMessage};
 use crate::request::{Applied, Request};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -89,6 +89,8 @@ pub enum PeerBody {
     Repair(RepairMessage),
     /// A follower that has not seen the lease clock run asks its leader for a tick.
     RequestTick,
+    /// A node that waits for its storage asks how fast another one is, or the answer.
+    Speed(SpeedMessage),
 }
 
 impl PeerBody {

@@ -132,11 +132,12 @@ pub(super) struct PendingTransfer {
 /// All pending requests of a node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pending {
-    /// Writes proposed in the current term, each with its `count_replicas` flag.
+    /// The proposed writes, each with its `count_replicas` flag. Those of an earlier term are
+    /// committed.
     writes: Queue<EntryId, (Origin, bool, Slot)>,
-    /// Changes proposed in the current term: of the membership, with their preview, or of the
-    /// cluster version.
-    changes: Queue<EntryId, (Origin, Option<ChangePreview>)>,
+    /// The proposed changes of the membership, and of the cluster version.
+    changes: Queue<EntryId, (Origin, ChangePreview)>,
+    upgrades: Queue<EntryId, Origin>,
     transfers: Vec<PendingTransfer>,
     /// Linearizable reads in arrival order, which is also deadline order.
     reads: Queue<ReadToken, PendingRead>,
@@ -173,7 +174,8 @@ impl Pending {
     /// The number of other pending requests. They are limited separately, so that writes stuck on a
     /// leader that cannot commit do not crowd out reads.
     pub(super) fn non_read_count(&self) -> usize {
-        let proposed = self.writes.len() + self.changes.len() + self.transfers.len();
+        let changes = self.changes.len() + self.upgrades.len();
+        let proposed = self.writes.len() + changes + self.transfers.len();
         proposed + self.counts.len() + self.forwarded.len() + self.confirmed_forwards.len()
     }
 
@@ -220,26 +222,38 @@ impl Pending {
         self.writes.values().map(|(origin, ..)| *origin).chain(counted)
     }
 
-    pub(super) fn add_change(
-        &mut self,
-        id: EntryId,
-        origin: Origin,
-        preview: Option<ChangePreview>,
-    ) {
+    pub(super) fn add_change(&mut self, id: EntryId, origin: Origin, preview: ChangePreview) {
         self.changes.push(id, (origin, preview));
     }
 
-    pub(super) fn take_change(&mut self, id: EntryId) -> Option<(Origin, Option<ChangePreview>)> {
-        self.changes.take(id)
+    /// Removes the oldest change of the membership if it is committed, and returns its reply. Such
+    /// a change does not concern the store, so it need not wait to be applied.
+    pub(super) fn take_committed_change(&mut self, state: &State) -> Option<(Origin, Reply)> {
+        let id = self.changes.front().map(|(id, _)| *id).filter(|id| state.is_committed(*id))?;
+        let (origin, preview) = self.changes.take(id)?;
+        Some((origin, Reply::changed(preview, Some(id.index))))
     }
 
-    /// Removes all proposed writes and membership changes. A deposed leader cannot know their
-    /// outcome.
-    pub(super) fn take_proposed(&mut self) -> Vec<Origin> {
-        self.writes.values().for_each(|(.., slot)| self.window.remove(*slot));
-        let writes = self.writes.drain(..).map(|(origin, ..)| origin);
-        let changes = self.changes.drain(..).map(|(origin, _)| origin);
-        writes.chain(changes).collect()
+    pub(super) fn add_upgrade(&mut self, id: EntryId, origin: Origin) {
+        self.upgrades.push(id, origin);
+    }
+
+    pub(super) fn take_upgrade(&mut self, id: EntryId) -> Option<Origin> {
+        self.upgrades.take(id)
+    }
+
+    /// Removes the proposals of a deposed leader, except for the first ones that it `will_apply`.
+    pub(super) fn take_proposed(&mut self, will_apply: impl Fn(EntryId) -> bool) -> Vec<Origin> {
+        let mut origins = Vec::new();
+        let kept = self.writes.iter().take_while(|(id, _)| will_apply(*id)).count();
+        for (origin, _, slot) in self.writes.drain(kept..) {
+            self.window.remove(slot);
+            origins.push(origin);
+        }
+        origins.extend(self.changes.drain(..).map(|(origin, _)| origin));
+        let kept = self.upgrades.iter().take_while(|(id, _)| will_apply(*id)).count();
+        origins.extend(self.upgrades.drain(kept..));
+        origins
     }
 
     pub(super) fn add_transfer(&mut self, transfer: PendingTransfer) {

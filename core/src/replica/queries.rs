@@ -7,7 +7,7 @@
 
 use crate::api::Read;
 use crate::error::Error;
-use crate::fair::{Demand, FairQueue, Flow, Holder};
+use crate::fair::{Demand, FairQueue, Flow, Holder, Slots};
 use crate::id::{Revision, Ticket};
 use crate::replica::admission::OVERLOADED;
 use crate::replica::jobs::{Built, Job, JobSource, Query, Reserved, Work};
@@ -27,11 +27,14 @@ pub(super) struct Queries {
     by_ticket: BTreeMap<Ticket, Deferred>,
     awaiting_loop: FairQueue<Ticket, ()>,
     awaiting_job: FairQueue<Ticket, Flow>,
-    /// The small queries that need cold values, and the number of jobs that run such queries.
-    awaiting_load: FairQueue<Ticket, ()>,
-    loads: usize,
+    /// The small queries that need cold values, and the jobs that run such queries. Each job is
+    /// known by its first query.
+    awaiting_load: FairQueue<Ticket, Flow>,
+    loads: Slots<Ticket>,
     /// The running jobs of large queries, including those whose client has gone.
-    jobs: BTreeMap<Ticket, Flow>,
+    jobs: Slots<Ticket>,
+    /// Those of them that the driver has yet to cancel.
+    cancelled: Vec<Ticket>,
     /// The large results since the last call to `effects`.
     built: Vec<(Ticket, Built)>,
     /// The oldest revision that the result of each write may need.
@@ -75,9 +78,11 @@ impl Queries {
         self.pins.first().map(|(revision, _)| *revision)
     }
 
-    /// Drops a query, and returns it if there was one. A running job is left to finish.
+    /// Drops a query, and returns it if there was one. Cancels its job, unless others share
+    /// that.
     pub(super) fn remove(&mut self, ticket: Ticket) -> Option<Query> {
         let deferred = self.by_ticket.remove(&ticket)?;
+        self.cancelled.extend(self.jobs.contains(ticket).then_some(ticket));
         self.awaiting_loop.remove(ticket);
         self.awaiting_job.remove(ticket);
         self.awaiting_load.remove(ticket);
@@ -109,7 +114,7 @@ impl Queries {
         if shape.scans + shape.ranges > 0 || reserved.items > 0 {
             self.await_job(ticket);
         } else {
-            self.awaiting_load.push(ticket, *flow, shape.elements, ());
+            self.awaiting_load.push(ticket, *flow, shape.elements, *flow);
         }
     }
 
@@ -120,12 +125,11 @@ impl Queries {
         }
     }
 
-    /// The next query for a free slot. The last slot is kept for a tenant without a job.
+    /// The next large query for which one of `slots` is free.
     fn next_job(&mut self, slots: usize) -> Option<Ticket> {
-        let free = slots.checked_sub(self.jobs.len()).filter(|free| *free > 0)?;
-        let is_idle = |flow: &Flow| self.jobs.values().all(|job| job.tenant != flow.tenant);
-        let (ticket, _) = self.awaiting_job.heads().find(|(_, flow)| free > 1 || is_idle(flow))?;
-        self.jobs.insert(ticket, self.awaiting_job.serve(ticket)?);
+        let has_room = |(_, flow): &(Ticket, &Flow)| self.jobs.has_room(flow.tenant, slots);
+        let (ticket, _) = self.awaiting_job.heads().find(has_room)?;
+        self.jobs.take(ticket, self.awaiting_job.serve(ticket)?);
         Some(ticket)
     }
 
@@ -222,14 +226,21 @@ impl Queries {
 
     /// Frees the slot of the job for a large query. Its `work` counts even if the client has gone.
     pub(super) fn end_job(&mut self, ticket: Ticket, work: usize) {
-        if let Some(flow) = self.jobs.remove(&ticket).filter(|_| !self.contains(ticket)) {
+        if let Some(flow) = self.jobs.release(ticket).filter(|_| !self.contains(ticket)) {
             self.add_work(flow, work);
         }
     }
 
-    /// Frees the slot of a job for small queries.
-    pub(super) fn end_load(&mut self) {
-        self.loads = self.loads.saturating_sub(1);
+    /// Frees the slot of the job for small queries that begins with this one.
+    pub(super) fn end_load(&mut self, first: Ticket) {
+        self.loads.release(first);
+    }
+
+    /// Moves the large queries whose jobs are no longer needed to `cancelled`.
+    pub(super) fn take_cancelled(&mut self, cancelled: &mut Vec<Ticket>) {
+        if !self.cancelled.is_empty() {
+            cancelled.append(&mut self.cancelled);
+        }
     }
 
     /// Handles the result of a job that has done `work`. Returns the response if it has failed.
@@ -273,26 +284,31 @@ impl Queries {
         let limits = &state.config.limits;
         let source =
             || JobSource { store: state.store.clone(), idle: state.idle(), limits: limits.clone() };
-        if self.loads < limits.query_jobs_max && !self.awaiting_load.is_empty() {
-            self.loads += 1;
-            return Some(Job::load(source(), self.next_load()));
+        if let Some(queries) = self.next_load(limits.query_jobs_max + 1) {
+            return Some(Job::load(source(), queries));
         }
         let ticket = self.next_job(limits.query_jobs_max)?;
         let Deferred { query, reserved, .. } = self.by_ticket[&ticket].clone();
         Some(Job::query(source(), ticket, query, reserved))
     }
 
-    fn next_load(&mut self) -> Vec<(Ticket, Query)> {
+    /// The next small queries for which one of `slots` is free. They are of one tenant, so that
+    /// nobody waits for another's reads.
+    fn next_load(&mut self, slots: usize) -> Option<Vec<(Ticket, Query)>> {
+        let has_room = |(_, flow): &(Ticket, &Flow)| self.loads.has_room(flow.tenant, slots);
+        let (first, &flow) = self.awaiting_load.heads().find(has_room)?;
+        self.loads.take(first, flow);
         let mut queries = Vec::new();
         let mut elements = 0;
         while elements < LOAD_ELEMENTS_MAX
-            && let Some((ticket, ())) = self.awaiting_load.pop()
+            && let Some((ticket, _)) = self.awaiting_load.head_of(flow.tenant)
         {
+            self.awaiting_load.serve(ticket);
             let query = self.by_ticket[&ticket].query.clone();
             elements += query.shape().elements.max(1);
             queries.push((ticket, query));
         }
-        queries
+        Some(queries)
     }
 
     /// Reserves the memory of a result, and then returns it, or builds it if it was only measured.
@@ -321,8 +337,22 @@ impl Queries {
         reply
     }
 
-    /// Drops all queries. Some are the results of writes.
-    pub(super) fn take_all(&mut self) -> Vec<Ticket> {
-        std::mem::take(self).by_ticket.into_keys().collect()
+    /// Drops all queries, and returns each with whether it is the result of a write.
+    pub(super) fn take_all(&mut self) -> Vec<(Ticket, bool)> {
+        let tickets = Vec::from_iter(self.by_ticket.keys().copied());
+        self.built.clear();
+        let take = |ticket| Some((ticket, self.remove(ticket)?.is_of_write()));
+        tickets.into_iter().filter_map(take).collect()
+    }
+
+    /// Drops the queries that depend on a job, and returns them as [`Queries::take_all`] does.
+    pub(super) fn take_blocked(&mut self) -> Vec<(Ticket, bool)> {
+        let is_blocked = |ticket: &Ticket| {
+            !self.awaiting_loop.contains(*ticket)
+                && self.built.iter().all(|(built, _)| built != ticket)
+        };
+        let tickets = Vec::from_iter(self.by_ticket.keys().copied().filter(is_blocked));
+        let take = |ticket| Some((ticket, self.remove(ticket)?.is_of_write()));
+        tickets.into_iter().filter_map(take).collect()
     }
 }

@@ -148,7 +148,7 @@ impl Replica {
             }
             Request::Change { change, .. } => match self.state.raft.change(self.state.now, &change)
             {
-                Ok((id, preview)) => self.pending.add_change(id, origin, Some(preview)),
+                Ok((id, preview)) => self.pending.add_change(id, origin, preview),
                 Err(error) => self.respond(origin, Err(error.into())),
             },
             Request::Transfer { to } => match self.state.raft.transfer(self.state.now, to) {
@@ -167,7 +167,7 @@ impl Replica {
                 match upgrade.and_then(|write| self.propose_own(write)) {
                     Ok(id) => {
                         self.versions.on_proposed(&self.state, id, version);
-                        self.pending.add_change(id, origin, None);
+                        self.pending.add_upgrade(id, origin);
                     }
                     Err(error) => self.respond(origin, Err(error)),
                 }
@@ -181,8 +181,9 @@ impl Replica {
     /// Proposes or forwards a write, at once or when it is its turn.
     fn submit_write(&mut self, origin: Origin, command: Command, count_replicas: bool) {
         let write = Waiting::new(&self.state, origin, command, count_replicas);
-        let put_delay = self.storage.put_delay(&self.state);
-        let load = Load { state: &self.state, pending: &self.pending, put_delay };
+        let backpressure = self.storage.backpressure(&self.state);
+        self.writes.set_backpressure(backpressure);
+        let load = Load { state: &self.state, pending: &self.pending, backpressure };
         if let Some(write) = self.writes.submit(load, write) {
             self.start_write(write);
         }
@@ -191,9 +192,10 @@ impl Replica {
     /// Starts the writes for which the window has room, and refuses those that have waited too
     /// long.
     pub(super) fn serve_writes(&mut self) {
-        let put_delay = self.storage.put_delay(&self.state);
+        let backpressure = self.storage.backpressure(&self.state);
+        self.writes.set_backpressure(backpressure);
         while let Some(write) =
-            self.writes.next(Load { state: &self.state, pending: &self.pending, put_delay })
+            self.writes.next(Load { state: &self.state, pending: &self.pending, backpressure })
         {
             self.start_write(write);
         }

@@ -3,7 +3,7 @@
 use crate::api::{Command, LeaseInfo, Outcome, Read, Write};
 use crate::error::Error;
 use crate::fair::Flow;
-use crate::id::Ticket;
+use crate::id::{EntryId, Ticket};
 use crate::raft::{Entry, Hint};
 use crate::replica::admission::OVERLOADED;
 use crate::replica::jobs::Query;
@@ -199,7 +199,12 @@ impl Replica {
         let is_leader = hint == Some(self.state.config.id);
         let current_leader = hint.map(|leader| (leader, self.state.raft.term()));
         if !is_leader {
-            for origin in self.pending.take_proposed() {
+            // A deposed leader cannot know the outcome of what it has not committed.
+            let state = &self.state;
+            let can_apply = !self.tracker.is_apply_blocked(state) && !self.is_diverged();
+            let will_apply =
+                |id: EntryId| can_apply && id.index > state.applied.index && state.is_committed(id);
+            for origin in self.pending.take_proposed(will_apply) {
                 self.respond(origin, Err(Error::OutcomeUnknown));
             }
             for PendingCount { origin, applied, txn, .. } in self.pending.take_counts() {
@@ -228,9 +233,24 @@ impl Replica {
         }
     }
 
+    /// Responds to the changes of the membership that have been committed.
+    pub(super) fn complete_changes(&mut self) {
+        while let Some((origin, reply)) = self.pending.take_committed_change(&self.state) {
+            self.respond(origin, Ok(reply));
+        }
+    }
+
+    /// Fails the queries that wait for a slow disk, because another node would answer sooner.
+    pub(super) fn abandon_blocked_queries(&mut self) {
+        for (ticket, is_of_write) in self.queries.take_blocked() {
+            let error = if is_of_write { Error::OutcomeUnknown } else { Error::Unavailable };
+            self.reply(ticket, Err(error));
+        }
+    }
+
     /// Fails the requests that wait for the store of a node that has diverged.
     pub(super) fn abandon_requests(&mut self) {
-        for ticket in self.queries.take_all() {
+        for (ticket, _) in self.queries.take_all() {
             self.reply(ticket, Err(Error::OutcomeUnknown));
         }
         while let Some(confirmed) = self.pending.take_confirmed_forward(|_| true) {

@@ -40,6 +40,11 @@ impl State {
         self.raft.leader().filter(|leader| *leader != self.config.id)
     }
 
+    /// Whether entry `id` is committed, and still in the log.
+    pub(super) fn is_committed(&self, id: EntryId) -> bool {
+        id.index <= self.raft.commit_index() && self.raft.log().term_at(id.index) == Some(id.term)
+    }
+
     /// See [`Replica::has_complete_state`](super::Replica::has_complete_state).
     pub(super) fn has_complete_state(&self) -> bool {
         !self.raft.inspect().is_loading()

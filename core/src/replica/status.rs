@@ -4,7 +4,7 @@ use crate::archive::Lineage;
 use crate::config::Limits;
 use crate::error::Limit;
 use crate::id::{Index, NodeId};
-use crate::raft::{Progress, Raft, SnapshotMeta};
+use crate::raft::{DiskHealth, NotReady, Progress, Raft, SnapshotMeta};
 use crate::replica::{Availability, Replica};
 use crate::request::{FollowerStatus, Resources, Status, StoreStatus, TxnLimits, Waits};
 use crate::store::Store;
@@ -42,12 +42,12 @@ impl Replica {
             snapshot_index: raft.snapshot_last().index,
             keys: self.state.store.len() as u64,
             store: self.store_status(),
-            disk: raft.inspect().disk_health(),
+            disk: self.disk_health(),
             resources: Resources::default(),
             configuration: raft.configuration().clone(),
             followers: raft.inspect().followers().map(follower).collect(),
             configuration_index: raft.inspect().configuration_index(),
-            not_ready: raft.inspect().not_ready(self.state.applied.index),
+            not_ready: self.not_ready(),
             state_check: self.state_checks.status(&self.state),
             alarms: self.state.store.alarms().collect(),
             backups: self.state.store.backups(),
@@ -61,6 +61,23 @@ impl Replica {
                     as u64,
             },
         }
+    }
+
+    /// Raft knows only the writes of the log. A read that hangs makes the disk as useless.
+    fn disk_health(&self) -> DiskHealth {
+        match self.state.raft.inspect().disk_health() {
+            DiskHealth::Healthy if self.storage.has_hung_read(&self.state) => DiskHealth::Hung,
+            health => health,
+        }
+    }
+
+    fn not_ready(&self) -> Vec<NotReady> {
+        let mut reasons = self.state.raft.inspect().not_ready(self.state.applied.index);
+        if self.disk_health() == DiskHealth::Hung && !reasons.contains(&NotReady::DiskHung) {
+            reasons.push(NotReady::DiskHung);
+        }
+        reasons.extend(self.speed_check.is_slow().then_some(NotReady::Slow));
+        reasons
     }
 
     /// The part of the status that describes the store.
@@ -193,6 +210,12 @@ impl Replica {
     /// Whether a write of the log waits for the progress of a checkpoint, a transfer or a backup.
     pub fn holds_writes(&self) -> bool {
         self.storage.holds_writes()
+    }
+
+    /// Whether any write waits for a checkpoint, a transfer or a backup. The driver should then let
+    /// those use the disk without regard for the log's fsyncs.
+    pub fn has_waiting_writes(&self) -> bool {
+        self.holds_writes() || self.speed_check.awaits_checkpoint()
     }
 
     /// Whether the driver should step [`Input::Login`](super::Input::Login) with a new key.

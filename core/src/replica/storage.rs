@@ -33,11 +33,13 @@ mod undo;
 mod waits;
 
 pub use clones::CloneHolder;
+pub(super) use donor::Donor;
 pub use protocol::{Shortage, StorageInput, StorageTask};
 pub use repair_message::RepairMessage;
 pub(super) use repair_message::{Message, Request};
-pub(super) use repairs::RepairStep;
+pub(super) use repairs::{Copies, RepairStep};
 pub use space::{DiskCapacity, DiskSpace, Volume};
+pub(super) use waits::{Backpressure, DiskWaits};
 
 use crate::id::Revision;
 use crate::replica::state::State;
@@ -48,15 +50,13 @@ use crate::values::CorruptFile;
 use crate::wal::{DiskWrite, LogRetention};
 use checkpoints::Checkpoints;
 use clones::Clones;
-use donor::Donor;
 use pacing::Pacing;
 use purge::Purge;
 use repairs::Repairs;
 use scrubber::Scrubber;
 use space::Space;
-use std::time::Duration;
 use undo::Undo;
-use waits::Stalls;
+use waits::{DiskTimes, Stalls};
 
 /// What a node knows about its disk, apart from Raft's log and the store's own files.
 #[derive(Clone, Debug, Default)]
@@ -71,6 +71,7 @@ pub(super) struct Storage {
     purge: Purge,
     space: Space,
     pacing: Pacing,
+    times: DiskTimes,
     /// The latest [`StorageInput::CacheRoom`].
     cache_room: Option<u64>,
     /// How many values were read from files for clients, since the node started.
@@ -107,6 +108,7 @@ impl Storage {
                 return self.space.on_measured(space).map(Consequence::Capacity);
             }
             StorageInput::CacheRoom(bytes) => self.cache_room = Some(bytes),
+            StorageInput::OldestRead(number) => self.times.set_oldest_read(state, number),
             StorageInput::Corruption(file) => return Some(Consequence::Corruption(file)),
             StorageInput::Undo(settings) => {
                 self.undo.set_settings(settings);
@@ -279,9 +281,25 @@ impl Storage {
 
 /// Waits, the cache, and the status.
 impl Storage {
-    /// For how long a leader should hold back each put.
-    pub(super) fn put_delay(&self, state: &State) -> Duration {
-        waits::put_delay(state, &self.checkpoints)
+    /// Which puts a leader should hold back.
+    pub(super) fn backpressure(&self, state: &State) -> Backpressure {
+        waits::backpressure(state, &self.checkpoints, &self.undo)
+    }
+
+    /// Notes whether a checkpoint is in progress. Must be called between any two of them.
+    pub(super) fn time_checkpoint(&mut self, state: &State) {
+        self.times.set_checkpoint(state, self.checkpoints.is_in_progress());
+    }
+
+    /// How long the disk takes for its work at present.
+    pub(super) fn disk_waits(&self, state: &State) -> DiskWaits {
+        self.times.waits(state, self.backpressure(state).is_on())
+    }
+
+    /// Whether a read of a file has taken too long for any request.
+    pub(super) fn has_hung_read(&self, state: &State) -> bool {
+        let started_at = self.disk_waits(state).read_started_at;
+        started_at.is_some_and(|at| state.now - at >= state.config.timing.lag_limit())
     }
 
     /// Why the node must not apply its next entry now, if anything prevents that.

@@ -1,10 +1,13 @@
 //! Tests of a single node, for what the golden scripts cannot express.
 
 mod admission;
+mod cluster;
+mod cold_work;
 mod excerpt;
 mod fixture;
 mod journal;
 mod leases;
+mod slow_disks;
 mod undo;
 mod value_files;
 mod values;
@@ -13,7 +16,7 @@ use super::*;
 use crate::api::{AuthChange, Command, Condition, Read, Write};
 use crate::config::Limits;
 use crate::error::ConfChangeError;
-use crate::id::{Incarnation, Index, LeaseId, Term};
+use crate::id::{Incarnation, Index, LeaseId, Revision, Term};
 use crate::raft::{Entry, HardState, Member, Payload};
 use crate::request::Reply;
 use crate::time::ClusterTime;
@@ -180,4 +183,21 @@ fn large_entries_are_applied_over_several_calls() {
     let write = Write::set("a".into(), vec![0; 1 << 20].into(), Condition::Any);
     let replica = restored(vec![encode(write); 12], 12);
     assert_eq!(replica.state.applied.index, Index(8));
+}
+
+#[test]
+fn purge_leaves_no_deleted_key_in_the_history_or_in_a_page_of_the_log() {
+    let delete = Write::delete("secret".into(), Condition::Any);
+    let mut replica = elected([set("secret"), delete, Write::Purge].map(encode).into());
+    run(&mut replica, |_| false);
+    let store = replica.store();
+    assert_eq!((store.revision(), store.compact_revision()), (Revision(4), Revision(4)));
+    assert_eq!(store.changes_after(Revision(0)).count(), 0);
+    for (after, is_served) in [(0, false), (1, false), (2, true)] {
+        let read = Read::Log { after: Some(Index(after)) };
+        let Ok(Reply::Log(page)) = call(&mut replica, read) else { panic!() };
+        assert_eq!(page.segment.is_some(), is_served, "after {after}");
+    }
+    let excerpt = call(&mut replica, Request::LogExcerpt { first: Index(1) });
+    assert!(!format!("{excerpt:?}").contains("secret"), "{excerpt:?}");
 }

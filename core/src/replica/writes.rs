@@ -4,9 +4,12 @@
 //! *window* of writes in flight, which it has proposed or forwarded and not yet applied. The others
 //! wait in a fair queue, where they can still be cancelled or refused.
 //!
-//! Each tenant has three *lanes*: for renewals, for writes that can add data, and for the rest. A
-//! lane may have a few small writes in flight however full the window is, so none starves another.
-//! The leader's own maintenance bypasses the window.
+//! A write costs of the window what it makes the nodes do, which can be far more than its size. A
+//! few bytes suffice to compare a large value, which every node may have to read from its disk, or
+//! to keep one, which every watch of its key is then sent.
+//!
+//! Each tenant has four [*lanes*](Lane). A lane may have a few small writes in flight however full
+//! the window is, so none starves another. The leader's own maintenance bypasses the window.
 //!
 //! [`Writes::reason_to_wait`] is the only place that holds back a write, and it names the [`Wait`].
 //!
@@ -19,6 +22,7 @@ use crate::fair::{FairQueue, Flow};
 use crate::id::{NodeId, Term, Ticket};
 use crate::replica::pending::{Origin, Pending, Slot};
 use crate::replica::state::State;
+use crate::replica::storage::Backpressure;
 use crate::request::{Wait, Waits};
 use crate::time::{Instant, micros};
 use std::collections::BTreeMap;
@@ -43,6 +47,21 @@ const SLOWDOWN_MAX: usize = 8;
 /// The least time in which one tenant may replace the whole history.
 const TURNOVER: Duration = Duration::from_secs(1);
 
+/// While a leader holds back puts for a checkpoint, each lane may still add this fraction of the
+/// limit on dirty values.
+const ALLOWANCE_DIVISOR: u64 = 256;
+
+/// The kinds of writes that do not wait for each other, even if they are of one tenant.
+#[derive(Clone, Copy, Debug)]
+enum Lane {
+    /// Everything that can add no data, such as deletes.
+    Other,
+    Renewals,
+    SmallPuts,
+    /// Transactions that put, keep or compare a large value.
+    LargeValues,
+}
+
 /// The writes that wait for the window, by their forwarding node and ticket.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writes {
@@ -53,6 +72,9 @@ pub(super) struct Writes {
     forwarded_costs: BTreeMap<NodeId, usize>,
     /// Until when the puts that each lane has made last, at its pace.
     paced_until: BTreeMap<u64, Instant>,
+    /// How many bytes each lane has put since the leader began to hold back puts for a checkpoint,
+    /// or `None` if it does not.
+    spent_allowances: Option<BTreeMap<u64, usize>>,
     /// See [`Waits::waited_us`].
     waited_us: [u64; Wait::ALL.len()],
     /// Why and when a write has last expired.
@@ -64,8 +86,7 @@ pub(super) struct Writes {
 pub(super) struct Load<'a> {
     pub(super) state: &'a State,
     pub(super) pending: &'a Pending,
-    /// For how long a put must wait, because the dirty values are near their limit.
-    pub(super) put_delay: Duration,
+    pub(super) backpressure: Backpressure,
 }
 
 /// A write that has yet to be proposed or forwarded.
@@ -75,6 +96,10 @@ pub(super) struct Waiting {
     pub(super) command: Command,
     pub(super) count_replicas: bool,
     can_put: bool,
+    /// Whether it can add to the dirty values.
+    puts_large_value: bool,
+    /// The most bytes of history that it can displace.
+    put_bytes: usize,
     /// How long the write lasts at its pace.
     duration: Duration,
     pub(super) slot: Slot,
@@ -96,9 +121,20 @@ impl Waiting {
     ) -> Self {
         let flow = origin.flow();
         let can_put = command.write.can_put();
-        let is_renewal = command.write.is_renewal();
-        let lane = flow.tenant << 2 | u64::from(can_put) << 1 | u64::from(is_renewal);
-        let cost = cost_of(state, &command.write);
+        let puts_large_value = matches!(&command.write, Write::Txn(txn)
+            if txn.puts_more_than(state.config.limits.values.inline_bytes_max));
+        let stored_bytes = stored_bytes_of(state, &command.write);
+        let lane = if puts_large_value || stored_bytes > 0 {
+            Lane::LargeValues
+        } else if can_put {
+            Lane::SmallPuts
+        } else if command.write.is_renewal() {
+            Lane::Renewals
+        } else {
+            Lane::Other
+        };
+        let lane = flow.tenant << 2 | lane as u64;
+        let cost = cost_of(state, &command.write).saturating_add(stored_bytes);
         let slot = Slot { lane, cost: cost.min(state.config.limits.write_window_bytes) };
         let (put_bytes, duration) = turnover_of(state, &command.write);
         let turn_cost = cost.max(put_bytes);
@@ -110,6 +146,8 @@ impl Waiting {
             command,
             count_replicas,
             can_put,
+            puts_large_value,
+            put_bytes,
             duration,
             slot,
             turn_cost,
@@ -225,8 +263,9 @@ impl Writes {
 
     /// Why `write` must not start now, if anything holds it back.
     fn reason_to_wait(&self, load: Load<'_>, write: &Waiting) -> Option<Wait> {
-        let (Load { state, pending, put_delay }, limits) = (load, &load.state.config.limits);
-        let awaits_checkpoint = state.now - write.since < put_delay;
+        let Load { state, pending, backpressure } = load;
+        let limits = &state.config.limits;
+        let awaits_checkpoint = backpressure.is_on() && self.awaits_checkpoint(load, write);
         let paced_until = self.paced_until.get(&write.slot.lane);
         let is_early =
             paced_until.is_some_and(|until| *until + write.duration > state.now + TURNOVER);
@@ -247,6 +286,31 @@ impl Writes {
         // On a slow link the window shrinks, because renewals queue behind all that is in it.
         let slowdown = state.raft.inspect().commit_slowdown().clamp(1, SLOWDOWN_MAX);
         (!is_guaranteed && total + own > window / slowdown).then_some(Wait::Window)
+    }
+
+    /// Whether `write` adds to what only a checkpoint can free, and its lane has added enough.
+    fn awaits_checkpoint(&self, load: Load<'_>, write: &Waiting) -> bool {
+        let Load { state, backpressure, .. } = load;
+        let is_delayed =
+            write.puts_large_value && state.now - write.since < backpressure.value_delay;
+        let allowance = state.config.limits.values.dirty_bytes_max / ALLOWANCE_DIVISOR;
+        let spent = self.spent_allowances.as_ref().and_then(|spent| spent.get(&write.slot.lane));
+        let is_spared =
+            write.put_bytes.saturating_add(spent.copied().unwrap_or(0)) as u64 <= allowance;
+        if is_spared {
+            is_delayed && backpressure.is_critical
+        } else {
+            is_delayed || backpressure.holds_history
+        }
+    }
+
+    /// Starts to count the lanes' allowances when puts are held back, and renews them afterwards.
+    pub(super) fn set_backpressure(&mut self, backpressure: Backpressure) {
+        if backpressure.is_on() {
+            self.spent_allowances.get_or_insert_default();
+        } else {
+            self.spent_allowances = None;
+        }
     }
 
     /// Removes the writes that have waited for half of the request timeout, with their errors.
@@ -284,10 +348,14 @@ impl Writes {
         self.queue.pop().map(|(_, write)| self.on_removed(write))
     }
 
-    /// Counts a write that the leader proposes against the pace of its lane.
+    /// Counts a write that the leader proposes against the pace and the allowance of its lane.
     pub(super) fn pace(&mut self, state: &State, lane: u64, write: &Write) {
         // The values that the write keeps may have grown while it has waited.
-        let (_, delay) = turnover_of(state, write);
+        let (put_bytes, delay) = turnover_of(state, write);
+        if let Some(spent) = &mut self.spent_allowances {
+            let spent = spent.entry(lane).or_default();
+            *spent = spent.saturating_add(put_bytes);
+        }
         if !delay.is_zero() {
             let until = self.paced_until.entry(lane).or_default();
             *until = state.now.max(*until) + delay;
@@ -304,6 +372,12 @@ fn cost_of(state: &State, write: &Write) -> usize {
     let range_cost = scan_cost.min(limits.inline_work_max.saturating_mul(WORK_COST));
     let work = scans.saturating_mul(scan_cost).saturating_add(ranges * range_cost);
     work.saturating_add(write.size() + (1 + elements) * ELEMENT_COST)
+}
+
+/// The bytes of the store's large values that a write can compare or keep.
+fn stored_bytes_of(state: &State, write: &Write) -> usize {
+    let Write::Txn(txn) = write else { return 0 };
+    state.store.compared_bytes(txn).saturating_add(state.store.footprint().kept_bytes(txn))
 }
 
 /// The bytes of history that a write can displace, and their part of the [`TURNOVER`].

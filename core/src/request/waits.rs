@@ -14,7 +14,8 @@ pub enum Wait {
     Congestion,
     /// The tenant's puts would replace the whole history within a second.
     Pace,
-    /// The leader's dirty values are near their limit, and a checkpoint is in progress.
+    /// The put would add to the leader's dirty values or compacted history, which are near their
+    /// limit until a checkpoint has ended.
     Checkpoint,
 }
 
@@ -60,16 +61,24 @@ pub enum Stall {
     Defragmentation,
     /// The next entry compares a value that is in a corrupt file.
     Repair,
+    /// A job is applying the next entry, which is large or compares cold values.
+    Job,
 }
 
 impl Stall {
     /// All reasons, in the order of [`Waits::stalled_us`].
-    pub const ALL: [Self; 5] =
-        [Self::Clone, Self::Checkpoint, Self::Garbage, Self::Defragmentation, Self::Repair];
+    pub const ALL: [Self; 6] = [
+        Self::Clone,
+        Self::Checkpoint,
+        Self::Garbage,
+        Self::Defragmentation,
+        Self::Repair,
+        Self::Job,
+    ];
 
     /// Its name in JSON and in metrics.
     pub fn code(self) -> &'static str {
-        ["clone", "checkpoint", "garbage", "defragmentation", "repair"][self as usize]
+        ["clone", "checkpoint", "garbage", "defragmentation", "repair", "job"][self as usize]
     }
 
     /// What the node has waited for, and what an operator can do about it.
@@ -85,6 +94,10 @@ impl Stall {
             Self::Repair => {
                 ("a copy of a corrupt value", "check its disk, and start the members that are down")
             }
+            Self::Job => (
+                "a large command, or the values that a transaction compares",
+                "check its disk, and find the sender with raft-cli top",
+            ),
         }
     }
 }

@@ -5,9 +5,34 @@ use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::store::version::Version;
 use crate::values::{CorruptFile, Value, ValueId, ValueReader, Values};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Comparing this many bytes is one unit of work.
 pub(crate) const BYTES_PER_UNIT: usize = 512;
+
+/// An operation keeps this many bytes of the cold values that it compares, because its result often
+/// needs them too.
+const COMPARED_BYTES_KEPT: usize = 2 << 20;
+
+/// An operation that can be cancelled looks at its flag after this many units of work.
+const CANCEL_INTERVAL: usize = 4_096;
+
+/// Lets a driver stop an operation that runs on another thread. Clones share the flag.
+#[derive(Clone, Debug, Default)]
+pub struct CancelFlag(Arc<AtomicBool>);
+
+impl CancelFlag {
+    /// Makes the operation end soon, without a result.
+    pub fn cancel(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
 
 /// Limits the work of an operation, and the items that its result keeps. A unit of work is a visit
 /// to one key or version, or a comparison of 512 bytes.
@@ -15,6 +40,9 @@ pub(crate) const BYTES_PER_UNIT: usize = 512;
 pub struct WorkBudget {
     work: usize,
     work_max: usize,
+    /// Up to this much work, [`WorkBudget::spend`] has nothing to check.
+    unchecked_until: usize,
+    cancel_flag: Option<CancelFlag>,
     items: usize,
     items_max: usize,
     item_bytes: usize,
@@ -22,10 +50,12 @@ pub struct WorkBudget {
     is_short: bool,
     /// `None` if the operation must not wait for the disk.
     reader: Option<ValueReader>,
-    /// The cold values in the result. Unlike the others, they take memory of their own.
-    loaded: Vec<(ValueId, Bytes)>,
-    /// How many more bytes of them it may have.
+    /// The cold values that have been read and kept, so that none is read twice. Unlike the others,
+    /// they take memory of their own.
+    loaded: BTreeMap<ValueId, Bytes>,
+    /// How many more bytes of them the result may have, and how many the comparisons may keep.
     load_bytes_left: usize,
+    compared_bytes_left: usize,
 }
 
 /// Why a read has no result.
@@ -33,7 +63,7 @@ pub struct WorkBudget {
 pub enum ReadError {
     /// The read has failed.
     Failed(Error),
-    /// The read needs a larger [`WorkBudget`].
+    /// The read needs a larger [`WorkBudget`], or has been [cancelled](CancelFlag).
     OverBudget,
     /// The [journal](super::journal) file with this number is corrupt or gone.
     CorruptJournal(u64),
@@ -72,20 +102,30 @@ impl WorkBudget {
         Self {
             work: 0,
             work_max,
+            unchecked_until: work_max,
+            cancel_flag: None,
             items: 0,
             items_max: usize::MAX,
             item_bytes: 0,
             is_short: false,
             reader: None,
-            loaded: Vec::new(),
+            loaded: BTreeMap::new(),
             load_bytes_left: usize::MAX,
+            compared_bytes_left: COMPARED_BYTES_KEPT,
         }
     }
 
-    /// A fresh budget like [`WorkBudget::new`], which reads into the buffers of this one.
+    /// Allows any work and reading cold values, until `flag` is cancelled.
+    pub(crate) fn until(flag: CancelFlag) -> Self {
+        Self { unchecked_until: 0, cancel_flag: Some(flag), ..Self::new(usize::MAX) }
+    }
+
+    /// A fresh budget like [`WorkBudget::new`], for another operation of the same job. It reads
+    /// into the buffers of this one, and shares its room for compared values.
     pub(crate) fn renewed(self, work_max: usize) -> Self {
         Self {
             reader: Some(self.reader.unwrap_or_default().renewed()),
+            compared_bytes_left: self.compared_bytes_left,
             ..Self::in_memory(work_max)
         }
     }
@@ -121,7 +161,21 @@ impl WorkBudget {
 
     pub(crate) fn spend(&mut self, units: usize) -> Result<(), ReadError> {
         self.work = self.work.saturating_add(units);
-        if self.work > self.work_max { Err(ReadError::OverBudget) } else { Ok(()) }
+        if self.work > self.unchecked_until { self.check() } else { Ok(()) }
+    }
+
+    /// Fails if the work exceeds its limit, or if the operation has been cancelled.
+    #[cold]
+    fn check(&mut self) -> Result<(), ReadError> {
+        if self.work > self.work_max || self.is_cancelled() {
+            return Err(ReadError::OverBudget);
+        }
+        self.unchecked_until = self.work.saturating_add(CANCEL_INTERVAL).min(self.work_max);
+        Ok(())
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.cancel_flag.as_ref().is_some_and(CancelFlag::is_cancelled)
     }
 
     /// Spends the work of copying or comparing `bytes`.
@@ -146,19 +200,48 @@ impl WorkBudget {
         }
     }
 
-    /// Runs `read`, which may read cold values that the result does not keep. That is no work, so
-    /// that the cache cannot decide whether an operation exceeds a limit.
-    pub(super) fn with_reader<T>(
-        &mut self,
-        read: impl FnOnce(&mut ValueReader) -> Result<T, CorruptFile>,
-    ) -> Result<T, ReadError> {
-        Ok(read(self.reader.as_mut().ok_or(ReadError::Cold)?)?)
+    /// The bytes of a value that the result does not keep.
+    ///
+    /// Reading a cold one is no work, so that the cache cannot decide whether an operation exceeds
+    /// a limit.
+    pub(super) fn read(&mut self, values: &Values, value: &Value) -> Result<Bytes, ReadError> {
+        let handle = match values.peek(value) {
+            Ok(bytes) => return Ok(bytes.clone()),
+            Err(handle) => handle,
+        };
+        if let Some(bytes) = self.loaded.get(&handle.id) {
+            return Ok(bytes.clone());
+        }
+        if self.is_cancelled() {
+            return Err(ReadError::OverBudget);
+        }
+        let reader = self.reader.as_mut().ok_or(ReadError::Cold)?;
+        Ok(values.files().read(handle, reader)?)
     }
 
-    /// The bytes of a value that the result does not keep.
-    pub(super) fn read(&mut self, values: &Values, value: &Value) -> Result<Bytes, ReadError> {
-        let cold = |handle| self.with_reader(|reader| values.files().read(handle, reader));
-        values.peek(value).cloned().or_else(cold)
+    /// Keeps the `bytes` of a cold value that has been compared, if there is room for them.
+    pub(super) fn keep_compared(&mut self, id: ValueId, bytes: Bytes) {
+        if let Some(left) = self.compared_bytes_left.checked_sub(bytes.len()) {
+            self.compared_bytes_left = left;
+            self.loaded.insert(id, bytes);
+        }
+    }
+
+    /// Whether a sort may hold `bytes` of cold values. If not, they count as memory that the result
+    /// needs, and it is only measured.
+    pub(super) fn has_room_to_sort(&mut self, bytes: usize) -> bool {
+        self.is_short |= bytes > self.load_bytes_left;
+        self.item_bytes = self.item_bytes.saturating_add(bytes);
+        !self.is_short
+    }
+
+    /// Keeps the `bytes` of a cold value that a sort has selected. It [had
+    /// room](WorkBudget::has_room_to_sort) for them.
+    pub(super) fn keep_sorted(&mut self, id: ValueId, bytes: Bytes) {
+        let length = bytes.len();
+        if self.loaded.insert(id, bytes).is_none() {
+            self.load_bytes_left -= length;
+        }
     }
 
     /// The item of `version` for the result, which [`WorkBudget::keeps`] must have measured.
@@ -169,19 +252,22 @@ impl WorkBudget {
             Ok(bytes) => return Ok(version.item_with(Some(bytes.clone()))),
             Err(handle) => handle,
         };
+        if let Some(bytes) = self.loaded.get(&handle.id) {
+            return Ok(version.item_with(Some(bytes.clone())));
+        }
         self.is_short |= handle.len() > self.load_bytes_left;
         if self.is_short {
             return Ok(version.item_with(None));
         }
         self.load_bytes_left -= handle.len();
-        let bytes = self.with_reader(|reader| values.files().read(handle, reader))?;
-        self.loaded.push((handle.id, bytes.clone()));
+        let bytes = self.read(values, value)?;
+        self.loaded.insert(handle.id, bytes.clone());
         Ok(version.item_with(Some(bytes)))
     }
 
-    /// Takes the cold values in the result.
+    /// Takes the cold values that have been read and kept.
     pub(crate) fn take_loaded(&mut self) -> Vec<(ValueId, Bytes)> {
-        std::mem::take(&mut self.loaded)
+        Vec::from_iter(std::mem::take(&mut self.loaded))
     }
 
     /// How many cold values were read, and the units of work that this was like.

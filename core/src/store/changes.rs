@@ -27,7 +27,9 @@ impl Store {
     /// The time of a readable revision, or 0 if it is unknown.
     pub fn time_of(&self, revision: Revision) -> UnixTime {
         let first = self.mvcc.history().get(&Position::start_of(revision));
-        first.map(|change| change.new.stamp.time).unwrap_or_default()
+        // The revision of a purge may have no change.
+        let purged_at = (revision == self.last_purge.revision).then_some(self.last_purge.time);
+        first.map(|change| change.new.stamp.time).or(purged_at).unwrap_or_default()
     }
 
     /// Like [`Store::time_of`], for any revision that `undo` reaches.

@@ -167,6 +167,19 @@ impl Footprint<'_> {
             + self.store.stamps.known_bytes as u64
     }
 
+    /// The length of the large values that the puts of `txn` can keep, in place of bringing their
+    /// own.
+    pub(crate) fn kept_bytes(self, txn: &Txn) -> usize {
+        let bytes = |op: &Op| match op {
+            Op::Put(Put { key, value: None, .. }) => {
+                self.store.mvcc.get(key).map_or(0, Version::large_bytes)
+            }
+            Op::Txn(nested) => self.kept_bytes(nested),
+            Op::Put(_) | Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => 0,
+        };
+        txn.operations().map(bytes).fold(0, usize::saturating_add)
+    }
+
     /// The most that the versions of `txn` can count for against `limit`, including the values that
     /// it keeps.
     pub(crate) fn put_bytes(self, txn: &Txn, limit: Limit) -> u64 {

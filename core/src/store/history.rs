@@ -12,6 +12,7 @@ use crate::config::{Limits, Retention};
 use crate::error::Limit;
 use crate::id::{Index, Revision};
 use crate::store::capacity::{Bound, HISTORY_DIVISOR};
+use crate::store::version::Position;
 use crate::store::{Evictions, Purge, Store};
 use crate::time::{ClusterTime, micros};
 use std::time::Duration;
@@ -28,10 +29,22 @@ impl Store {
         self.last_purge
     }
 
+    /// Compacts the whole history.
+    ///
+    /// A compaction keeps the changes of its own revision, for a watch that starts there. If those
+    /// include deletes, they would keep the names of the deleted keys, so the purge first advances
+    /// to a new revision without any change.
     pub(super) fn purge(&mut self, index: Index) {
+        let last = self.revision();
+        let mut time = self.time_of(last);
+        let mut changes = self.mvcc.history().iter_from(&Position::start_of(last));
+        if changes.any(|(_, change)| !change.new.is_live()) {
+            self.mvcc.skip_to(last.next());
+            time = self.wall_time();
+        }
         // The history may be compacted already.
         let _ = self.mvcc.compact(self.revision());
-        self.last_purge = Purge { index, revision: self.revision() };
+        self.last_purge = Purge { index, revision: self.revision(), time };
     }
 
     /// The compactions that the capacity has forced.
@@ -86,18 +99,28 @@ impl Store {
         if revision > self.mvcc.floor() { bytes } else { 0 }
     }
 
-    /// The limits whose room for history is exceeded even with this fraction of the full backlog,
-    /// each with what it allows. The largest command does not count, because no watch can deliver
-    /// it before it is applied.
-    fn exceeded_backlogs(&self, limits: &Limits, divisor: u64) -> impl Iterator<Item = Bound> {
-        let with_backlog = move |bound: Bound| {
+    /// How much history each limit allows with this fraction of the full backlog. The largest
+    /// command does not count, because no watch can deliver it before it is applied.
+    fn backlog_bounds(&self, limits: &Limits, divisor: u64) -> impl Iterator<Item = Bound> {
+        self.bounds().map(move |bound: Bound| {
             let backlog = limits.backlog_bytes_min.max(bound.bytes / BACKLOG_DIVISOR) / divisor;
             let bytes = self.history_room(bound).saturating_add(backlog + self.largest_growth());
             Bound { bytes, ..bound }
-        };
-        self.bounds()
-            .map(with_backlog)
+        })
+    }
+
+    /// Those of the [bounds](Store::backlog_bounds) that the history exceeds.
+    fn exceeded_backlogs(&self, limits: &Limits, divisor: u64) -> impl Iterator<Item = Bound> {
+        self.backlog_bounds(limits, divisor)
             .filter(|bound| self.footprint().history_of(bound.limit) > bound.bytes)
+    }
+
+    /// Whether the compacted changes after `revision` alone take half of the backlog.
+    pub(crate) fn fills_half_the_backlog(&self, revision: Revision, limits: &Limits) -> bool {
+        let revision = revision.max(self.mvcc.floor());
+        let is_exceeded =
+            |bound: Bound| self.footprint().history_from(bound.limit, revision) > bound.bytes;
+        revision < self.compact_revision() && self.backlog_bounds(limits, 2).any(is_exceeded)
     }
 
     /// Whether a quarter of the backlog is in use. The rest is for the writes in flight.

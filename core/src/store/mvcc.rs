@@ -13,6 +13,7 @@ mod defragment;
 mod holes;
 mod references;
 mod search;
+mod sort;
 
 use crate::api::{Failure, Key, Stamp};
 use crate::collections::cow_map::CowMap;
@@ -153,8 +154,8 @@ impl Mvcc {
     }
 
     fn first_change_after(&self, revision: Revision) -> Option<&Change> {
-        // The first revision has no changes.
-        self.history.get(&Position::after(revision.max(Revision(1))))
+        // The first revision has no changes, and nor may that of a purge.
+        self.history.iter_from(&Position::after(revision)).next().map(|(_, change)| change)
     }
 
     pub(crate) fn index(&self) -> &CowMap<Key, Arc<Version>, Subtree> {

@@ -5,71 +5,24 @@
 //! The other nodes never evaluate the reads, and sessions and peer messages carry no values.
 
 use crate::api::{
-    Compare, Delete, Failure, Item, Key, KeyRange, OVERLAP_MAX, Op, OpResult, Put, Range, Relation,
-    Target, Txn, TxnOutcome, TxnResult,
+    Compare, Delete, Failure, Item, Key, KeyRange, OVERLAP_MAX, Op, OpResult, Put, Range, Target,
+    Txn, TxnOutcome, TxnResult,
 };
 use crate::bytes::Bytes;
-use crate::config::{REQUEST_BYTES_CEILING, SMALL_BYTES_MAX};
 use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
+use crate::store::comparison::Comparisons;
 use crate::store::version::{Change, Position, Version};
-use crate::values::{CorruptFile, Value};
+use crate::values::{CorruptFile, ValueId};
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// The ranges of one transaction may take the [work](WorkBudget) of [`OVERLAP_MAX`] scans of the
 /// store, and this much more. That bounds how long a job keeps its thread and its clone of the
 /// store.
 const EXTRA_WORK_MAX: usize = 1 << 21;
-
-/// The most bytes of large values that one transaction may compare, and the least that each counts
-/// for. They may have to be read from files, and no node applies a later entry meanwhile.
-const COMPARED_BYTES_MAX: usize = REQUEST_BYTES_CEILING;
-const COMPARED_BYTES_MIN: usize = 4 << 10;
-
-impl Compare {
-    /// The value of `version`, if the result depends on its bytes.
-    fn compared_value<'a>(&self, version: &'a Version) -> Option<&'a Value> {
-        let Target::Value(operand) = &self.target else { return None };
-        let needs_order = matches!(self.relation, Relation::Greater | Relation::Less);
-        version.value.as_ref().filter(|value| needs_order || value.len() == operand.len())
-    }
-
-    fn holds_for(
-        &self,
-        store: &Store,
-        version: Option<&Version>,
-        budget: &mut WorkBudget,
-    ) -> Result<bool, ReadError> {
-        let number = |field: fn(&Version) -> u64, operand: i64| {
-            version.map_or(0, field).cast_signed().cmp(&operand)
-        };
-        let order = match &self.target {
-            Target::Version(operand) => number(|key| key.version, *operand),
-            Target::CreateRevision(operand) => number(|key| key.create_revision.0, *operand),
-            Target::ModRevision(operand) => number(|key| key.position.revision.0, *operand),
-            Target::Lease(operand) => number(|key| key.lease.0, operand.0.cast_signed()),
-            Target::Claim(operand) => {
-                let claim = version.and_then(|version| store.claims.get(&version.key));
-                claim.copied().unwrap_or_default().cmp(operand)
-            }
-            Target::Value(operand) => match version.map(|version| self.compared_value(version)) {
-                Some(Some(value)) => budget.read(&store.values, value)?.cmp(operand),
-                Some(None) => return Ok(self.relation == Relation::NotEqual),
-                None => return Ok(false),
-            },
-        };
-        Ok(match self.relation {
-            Relation::Equal => order == Ordering::Equal,
-            Relation::NotEqual => order != Ordering::Equal,
-            Relation::Greater => order == Ordering::Greater,
-            Relation::Less => order == Ordering::Less,
-        })
-    }
-}
 
 /// The branches that a transaction takes, and the operations on them.
 #[derive(Default)]
@@ -79,8 +32,8 @@ pub(super) struct Plan<'a> {
     txns: u32,
     /// See [`Receipt::conflict`].
     conflict: Option<Revision>,
-    /// What the comparisons so far count for against [`COMPARED_BYTES_MAX`].
-    compared_bytes: usize,
+    /// Some of the cold values that the comparisons have read.
+    loaded: Vec<(ValueId, Bytes)>,
     /// Only nested transactions need a copy.
     operations: Cow<'a, [Op]>,
 }
@@ -128,6 +81,7 @@ impl Store {
         &self,
         txn: &'a Txn,
         plan: &mut Plan<'a>,
+        comparisons: &mut Comparisons<'_>,
         budget: &mut WorkBudget,
     ) -> Result<(), ReadError> {
         let mut succeeded = true;
@@ -141,20 +95,20 @@ impl Store {
                 |version, budget| {
                     is_empty = false;
                     let is_decided = !succeeded && (plan.txns > 0 || plan.conflict.is_some());
-                    Self::count_compared(
-                        compare.compared_value(version).filter(|_| !is_decided),
-                        plan,
-                    )?;
-                    if !is_decided && !compare.holds_for(self, Some(version), budget)? {
+                    if is_decided {
+                        return Ok(false);
+                    }
+                    comparisons.count(compare, version, plan.txns > 0)?;
+                    if !comparisons.holds(compare, self, Some(version), budget)? {
                         succeeded = false;
                         if plan.txns == 0 {
                             plan.conflict = Some(version.position.revision);
                         }
                     }
-                    Ok(!is_decided)
+                    Ok(true)
                 },
             )?;
-            succeeded &= !is_empty || compare.holds_for(self, None, budget)?;
+            succeeded &= !is_empty || comparisons.holds(compare, self, None, budget)?;
         }
         plan.path |= u128::from(succeeded).unbounded_shl(plan.txns);
         plan.txns += 1;
@@ -164,30 +118,20 @@ impl Store {
         }
         for op in txn.branch(succeeded) {
             match op {
-                Op::Txn(nested) => self.choose_branches(nested, plan, budget)?,
+                Op::Txn(nested) => self.choose_branches(nested, plan, comparisons, budget)?,
                 op => plan.operations.to_mut().push(op.clone()),
             }
         }
         Ok(())
     }
 
-    /// Counts a value that a comparison is about to read, whether it is cold or not.
-    fn count_compared(value: Option<&Value>, plan: &mut Plan<'_>) -> Result<(), Failure> {
-        let large = value.map(Value::len).filter(|bytes| *bytes > SMALL_BYTES_MAX);
-        plan.compared_bytes += large.map_or(0, |bytes| bytes.max(COMPARED_BYTES_MIN));
-        if plan.compared_bytes > COMPARED_BYTES_MAX {
-            Err(Failure::TooManyComparisons)
-        } else {
-            Ok(())
-        }
-    }
-
     /// Evaluates the comparisons of a transaction that is to be applied. Blocks if they need a cold
     /// value.
     pub(super) fn plan<'a>(&self, txn: &'a Txn) -> Result<Result<Plan<'a>, Failure>, CorruptFile> {
         let mut plan = Plan::default();
-        match self.choose_branches(txn, &mut plan, &mut WorkBudget::new(usize::MAX)) {
-            Ok(()) => Ok(Ok(plan)),
+        let budget = &mut WorkBudget::new(usize::MAX);
+        match self.choose_branches(txn, &mut plan, &mut Comparisons::new(txn), budget) {
+            Ok(()) => Ok(Ok(Plan { loaded: budget.take_loaded(), ..plan })),
             Err(ReadError::Failed(Error::TooManyOperations)) => {
                 Ok(Err(Failure::TooManyComparisons))
             }
@@ -201,8 +145,11 @@ impl Store {
         &mut self,
         index: Index,
         txn: &Txn,
-        plan: Plan<'_>,
+        mut plan: Plan<'_>,
     ) -> Result<TxnOutcome, Failure> {
+        if !plan.loaded.is_empty() {
+            self.values.cache_compared(std::mem::take(&mut plan.loaded));
+        }
         let mut replaced = 0;
         let unlimited = &mut WorkBudget::new(usize::MAX);
         self.check_plan(&plan)?;
@@ -300,7 +247,7 @@ impl Store {
     ) -> Result<TxnResult, ReadError> {
         let mut plan = Plan::default();
         self.charge_txn(txn, budget)?;
-        self.choose_branches(txn, &mut plan, budget)?;
+        self.choose_branches(txn, &mut plan, &mut Comparisons::new(txn), budget)?;
         self.check_plan(&plan)?;
         let Plan { path, conflict, .. } = plan;
         let outcome =

@@ -25,7 +25,7 @@ pub(crate) use draft::WatchLoad;
 use crate::api::{Caller, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use crate::config::Limits;
 use crate::error::Error;
-use crate::fair::{FairQueue, Flow};
+use crate::fair::{FairQueue, Flow, Slots};
 use crate::id::{Revision, Ticket};
 use crate::store::Store;
 use crate::store::version::Position;
@@ -59,9 +59,10 @@ pub(crate) struct Watchers {
     /// The generation of users and roles against which all watches were last checked.
     auth_generation: u64,
     /// The streams whose next response waits for a job to read its values.
-    awaiting_load: FairQueue<Ticket, ()>,
-    /// The number of such jobs.
-    loads: usize,
+    awaiting_load: FairQueue<Ticket, Flow>,
+    /// Such jobs by their numbers, and the latest number.
+    loads: Slots<u64>,
+    last_load: u64,
     /// The stream of each reservation that is no longer needed.
     discarded: Vec<Ticket>,
 }
@@ -268,29 +269,11 @@ impl Watchers {
         if std::mem::replace(&mut self.auth_generation, generation) == generation {
             return;
         }
-        let reason = |watcher: &Watcher| {
-            store.auth().require_read(&watcher.caller, &watcher.watch.keys).err()
-        };
-        self.end_where(|watcher| reason(watcher).map(Error::from), store, out);
-    }
-
-    /// Ends all watches with `error`.
-    pub(crate) fn end_all(&mut self, error: &Error, store: &Store, out: &mut Responses) {
-        if self.count > 0 {
-            self.end_where(|_| Some(error.clone()), store, out);
-        }
-    }
-
-    fn end_where(
-        &mut self,
-        reason: impl Fn(&Watcher) -> Option<Error>,
-        store: &Store,
-        out: &mut Responses,
-    ) {
         let mut denied = Vec::new();
         for (ticket, stream) in &self.streams {
             for (id, watcher) in &stream.watchers {
-                denied.extend(reason(watcher).map(|error| (*ticket, *id, error)));
+                let permitted = store.auth().require_read(&watcher.caller, &watcher.watch.keys);
+                denied.extend(permitted.err().map(|reason| (*ticket, *id, Error::from(reason))));
             }
         }
         for (ticket, id, error) in denied {

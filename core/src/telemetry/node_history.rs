@@ -156,7 +156,7 @@ pub struct Recent {
 pub enum Alarm {
     /// The disk is full.
     DiskFull,
-    /// The disk does not complete writes.
+    /// The disk does not complete a write or a read.
     DiskHung,
     /// The store has reached its quota.
     Quota,
@@ -164,6 +164,8 @@ pub enum Alarm {
     Diverged,
     /// An administrator has stopped writes with one of the [store's alarms](crate::api::Alarm).
     Manual,
+    /// The node waits for its storage much longer than another member does.
+    Slow,
 }
 
 /// A node's load during one interval, and its state at the end.
@@ -210,8 +212,8 @@ pub struct Latency {
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 5] =
-        [Self::DiskFull, Self::DiskHung, Self::Quota, Self::Diverged, Self::Manual];
+    pub const ALL: [Self; 6] =
+        [Self::DiskFull, Self::DiskHung, Self::Quota, Self::Diverged, Self::Manual, Self::Slow];
 
     /// The alarm's name in JSON and in metrics.
     pub fn code(self) -> &'static str {
@@ -221,6 +223,7 @@ impl Alarm {
             Self::Quota => "quota",
             Self::Diverged => "diverged",
             Self::Manual => "manual",
+            Self::Slow => "slow",
         }
     }
 
@@ -232,6 +235,7 @@ impl Alarm {
             Self::Quota => status.store.is_full(),
             Self::Diverged => status.not_ready.contains(&NotReady::Diverged),
             Self::Manual => !status.alarms.is_empty(),
+            Self::Slow => status.not_ready.contains(&NotReady::Slow),
         }
     }
 }

@@ -59,6 +59,13 @@ impl FileSet {
         self.files.iter().filter(|file| !file.is_open()).map(ValueFile::corruption)
     }
 
+    /// A file that could not be opened, and that has a value which is current or has died after
+    /// `revision`.
+    pub fn unreadable_after(&self, revision: Revision) -> Option<CorruptFile> {
+        let mut needed = self.files.iter().filter(|file| file.usage.is_needed_at(revision));
+        needed.find(|file| !file.is_open()).map(ValueFile::corruption)
+    }
+
     /// Whether a checkpoint should follow soon, because none lists these files yet, or because the
     /// one that has produced them has postponed some rewrites.
     pub fn needs_flush(&self) -> bool {
@@ -76,11 +83,11 @@ impl FileSet {
         needed.map(|file| &file.file)
     }
 
-    /// The last death in the files that could not be opened, among those whose values have all died
-    /// up to `revision`.
-    pub(crate) fn last_unreadable_death(&self, revision: Revision) -> Option<Revision> {
-        let unreadable = self.files.iter().filter(|file| !file.is_open());
-        let dead = unreadable.filter(|file| !file.usage.is_needed_at(revision));
+    /// The last death in the files that are missing, among those whose values have all died up to
+    /// `revision`.
+    pub(crate) fn last_missing_death(&self, revision: Revision) -> Option<Revision> {
+        let missing = self.files.iter().filter(|file| file.file.content.length() == 0);
+        let dead = missing.filter(|file| !file.usage.is_needed_at(revision));
         dead.map(|file| file.usage.last_death).max()
     }
 

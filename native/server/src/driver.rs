@@ -9,6 +9,7 @@ mod clients;
 mod console;
 mod fetcher;
 mod instruments;
+mod jobs;
 mod loader;
 pub(crate) mod observers;
 mod quota_log;
@@ -39,6 +40,7 @@ use batching::Batcher;
 use clients::{Clients, is_new_work};
 use fetcher::Fetcher;
 use instruments::{Instruments, RequestKind};
+use jobs::Jobs;
 use loader::Loader;
 use observers::{Observers, PendingReport};
 use quota_log::QuotaLog;
@@ -48,7 +50,7 @@ use raft_kv_core::id::{Incarnation, Revision, Ticket};
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::{Configuration, Event, Member};
 use raft_kv_core::replica::storage::StorageInput;
-use raft_kv_core::replica::{Effects, Input, Job, LoginSetup, Replica};
+use raft_kv_core::replica::{Effects, Input, LoginSetup, Replica};
 use raft_kv_core::request::{Reply, Resources};
 use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::telemetry::Collector;
@@ -116,6 +118,8 @@ pub(crate) struct Driver {
     values: ValueWatch,
     /// The disk state that the replica was last told about.
     reported: DiskState,
+    oldest_read: Option<u64>,
+    jobs: Jobs,
     loader: Loader,
     last_ticket: Ticket,
     fetcher: Fetcher,
@@ -157,6 +161,8 @@ impl Driver {
             quota_log: QuotaLog::default(),
             values: ValueWatch::default(),
             reported: DiskState::default(),
+            oldest_read: None,
+            jobs: Jobs::default(),
             loader: Loader::default(),
             last_ticket: Ticket(0),
             fetcher: Fetcher::default(),
@@ -236,7 +242,7 @@ impl Driver {
             }
             self.stop_if_a_lost_value_blocks();
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
-            self.writer.clones.set_log_waiting(self.replica.holds_writes());
+            self.writer.clones.set_waiting_writes(self.replica.has_waiting_writes());
             self.writer.old_entries.set_retention(self.replica.log_retention());
             let is_busy = self.replica.defragment();
             self.publish_memory();
@@ -297,6 +303,10 @@ impl Driver {
         if let Some(room) = self.values.poll_room(now, self.shared.memory.is_active(Step::Release))
         {
             self.replica.step(now, room.into());
+        }
+        let oldest_read = self.writer.reads.oldest();
+        if replace(&mut self.oldest_read, oldest_read) != oldest_read {
+            self.replica.step(now, StorageInput::OldestRead(oldest_read).into());
         }
         batch.extend(self.fetcher.take_news(&self.writer).map(Inbound::Fetched));
         self.shared.transport.take_inputs(batch);
@@ -409,14 +419,26 @@ impl Driver {
             report
         };
         self.shared.observers.publish(&mut self.next_report, &effects, now, build_report);
-        let Effects { write, load, send, reply, watch, jobs, storage, fetches, events, dropped } =
-            effects;
+        let Effects {
+            write,
+            load,
+            send,
+            reply,
+            watch,
+            jobs,
+            cancelled,
+            storage,
+            fetches,
+            events,
+            dropped,
+        } = effects;
         self.shared.view.publish(&self.replica, &events);
         if now >= self.instruments.deadline() {
             self.instruments.poll(now, &self.replica.status());
         }
         self.instruments.on_effects(now, &events, self.replica.raft());
-        jobs.into_iter().for_each(|job| self.start_job(job));
+        cancelled.into_iter().for_each(|ticket| self.jobs.cancel(ticket));
+        jobs.into_iter().for_each(|job| self.jobs.start(job, &self.shared.inbox, &self.fatal));
         for fetch in fetches {
             self.fetcher.start(fetch, &self.writer, &self.shared.inbox, &self.fatal);
         }
@@ -518,14 +540,6 @@ impl Driver {
         let least = if self.loader.is_busy() { published.load(Ordering::Relaxed) } else { 0 };
         let bytes = self.replica.memory_bytes().map_or(0, |bytes| bytes.max(least));
         published.store(bytes, Ordering::Relaxed);
-    }
-
-    /// Runs a large read or command on another thread. The replica bounds the number of jobs.
-    fn start_job(&self, job: Job) {
-        let inbox = self.shared.inbox.clone();
-        let fatal = self.fatal.clone();
-        let run = move || inbox.blocking_send(Inbound::JobDone(job.run()));
-        tokio::task::spawn_blocking(move || fatal.catch_panic(run));
     }
 
     /// Updates the links and the allowed origins for a new configuration, and deletes the

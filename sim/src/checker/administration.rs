@@ -7,6 +7,7 @@ use crate::checker::{Check, Checker, Property, View, ensure};
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::{EntryId, Index, NodeId};
+use raft_kv_core::raft::Change;
 use raft_kv_core::request::{Reply, Request, Response};
 use std::collections::BTreeMap;
 
@@ -76,6 +77,17 @@ impl Checker {
                 self.committed_term(index).is_some_and(|term| {
                     self.configuration(EntryId { term, index }).after_joint() == changed.after
                 })
+            }
+            (
+                Request::Change { change: Change::Remove(removed), .. },
+                Err(Error::OutcomeUnknown),
+            ) => {
+                let commit = EntryId { term: pending.term, index: view.commit };
+                let is_committed = self.committed_term(commit.index) == Some(commit.term)
+                    && !self.configuration(commit).after_joint().members.contains_key(removed);
+                return ensure(!is_committed, Property::Membership, || {
+                    format!("{}, although it has committed that", facts())
+                });
             }
             (_, Err(Error::Refused { reason })) => {
                 use ConfChangeError::{NotUpgraded, TooOld};

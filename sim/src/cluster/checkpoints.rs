@@ -9,6 +9,7 @@ use crate::checker::{Check, CheckFailure, Property, ensure};
 use crate::checkpoints::Stage;
 use crate::cluster::Sim;
 use crate::disk::{Append, Checkpoint};
+use crate::faults::DELAY_MAX;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::undo::MEASURED_SEGMENT_BYTES;
@@ -139,6 +140,7 @@ impl Sim {
     fn prepare_checkpoint(&mut self, index: usize, snapshot: Box<Snapshot>) {
         let duration = self.storage_random.duration(Duration::ZERO, self.checkpoint_max());
         let node = &mut self.nodes[index];
+        let duration = if node.checkpoints_hang { DELAY_MAX } else { duration };
         let key = self.queue.at(self.now + duration, Event::CheckpointWritten(node.id));
         node.checkpoints.stage = Stage::Preparing(snapshot, key);
     }

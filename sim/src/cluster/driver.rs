@@ -95,6 +95,8 @@ impl Sim {
         }
         self.execute_effects(index, Replica::effects_within)?;
         self.check_awaited_checkpoint(index)?;
+        self.check_reads(index)?;
+        self.check_repair_progress()?;
         self.finish_purge(index);
         self.resync_if_needed(index)?;
         self.enlarge_if_refused(index)?;

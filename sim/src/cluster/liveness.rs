@@ -35,6 +35,7 @@ impl Sim {
             && self.has_converged()
             && !self.is_compaction_pending()
             && self.wait().is_none()
+            && !self.has_read_outage()
             && self.check_store_settled().is_ok()
             && !self.begin_repair_drill()?
         {

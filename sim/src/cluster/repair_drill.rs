@@ -3,22 +3,28 @@
 //!
 //! The corruption of the fault phase heals when the faults end, because it may have hit the last
 //! copy of a value. That alone would let a run pass in which no repair ever succeeds. Here every
-//! other member has all values, so a repair has no excuse.
+//! other member has all values, so a repair has no excuse. It must also be prompt, even if one of
+//! those members is down.
 
-use crate::checker::{Check, CheckFailure, Property, ensure};
+use crate::checker::{Check, CheckFailure, Exemption, Property, ensure};
 use crate::cluster::Sim;
+use crate::cluster::stability::is_network_timely;
 use crate::disk::{BadBytes, MISSING};
+use crate::faults::Command;
 use crate::node::Node;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::replica::Input;
 use raft_kv_core::replica::storage::StorageInput;
+use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::time::Instant;
 use raft_kv_core::values::CorruptFile;
 
-/// The repair may take this many recovery periods. A request to each member that is gone has to
-/// time out, and a search that has failed is repeated only after a pause.
+/// The repair may take this many recovery periods, because a batch may have a single value.
 const RECOVERY_PERIODS: u32 = 4;
+
+/// Until it has every value, some member must read one for it within this many election timeouts.
+const IDLE_TIMEOUTS: u32 = 3;
 
 /// The state of a run's repair drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,8 +32,20 @@ pub(super) enum RepairDrill {
     NotStarted,
     /// This node has lost the value file with this number.
     Started(NodeId, u64),
+    /// The same, while it still lacks some of the values.
+    Searching(Search),
     /// The run has no drill.
     Skipped,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Search {
+    node: NodeId,
+    file: u64,
+    /// The member that is down meanwhile.
+    absent: Option<NodeId>,
+    /// When the search has begun, or a member has last read values for it.
+    progressed_at: Instant,
 }
 
 impl Sim {
@@ -59,7 +77,10 @@ impl Sim {
 
         let (id, file) = self.storage_random.pick(&files);
         let index = self.index_of(id);
-        self.repair_drill = RepairDrill::Started(id, file);
+        let absent = self.pick_absent_member(id);
+        absent.into_iter().try_for_each(|absent| self.crash(self.index_of(absent)))?;
+        self.repair_drill =
+            RepairDrill::Searching(Search { node: id, file, absent, progressed_at: self.now });
         self.nodes[index].disk.bad_bytes = BadBytes::from([(file, MISSING)]);
         self.checker.on_corrupt_value_file(id);
         self.coverage.sometimes.hit(Point::RepairDrillStarted);
@@ -67,9 +88,66 @@ impl Sim {
         Ok(true)
     }
 
+    /// In half of the drills, a member that neither the cluster nor the repair of `node` needs.
+    fn pick_absent_member(&mut self, node: NodeId) -> Option<NodeId> {
+        let leader = self.leader()?.raft();
+        let healthy = Vec::from_iter(self.healthy_members().map(|member| member.id));
+        let is_dispensable = |absent: &NodeId| {
+            let is_present = |voter| voter != *absent && healthy.contains(&voter);
+            ![node, leader.id()].contains(absent) && leader.configuration().has_quorum(is_present)
+        };
+        let candidates = Vec::from_iter(healthy.iter().copied().filter(is_dispensable));
+        let is_possible = healthy.len() > 2 && !candidates.is_empty();
+        (is_possible && self.storage_random.chance(500_000))
+            .then(|| self.storage_random.pick(&candidates))
+    }
+
+    /// Notes that a member has read values for a repair.
+    pub(super) fn on_values_copied(&mut self) {
+        if let RepairDrill::Searching(search) = &mut self.repair_drill {
+            search.progressed_at = self.now;
+        }
+    }
+
+    /// Checks that the search of the drill does not stand still, and starts the absent member again
+    /// once that has ended.
+    pub(super) fn check_repair_progress(&mut self) -> Check {
+        let RepairDrill::Searching(Search { node, file, absent, progressed_at }) =
+            self.repair_drill
+        else {
+            return Ok(());
+        };
+        let searcher = &self.nodes[self.index_of(node)];
+        let lacks_values = |replica: &Replica| {
+            replica.store().values().corrupt_files().any(|corrupt| corrupt == (file, false))
+        };
+        if searcher.waiting() == 0 && !searcher.replica().is_some_and(lacks_values) {
+            self.repair_drill = RepairDrill::Started(node, file);
+            if let Some(absent) = absent {
+                self.coverage.sometimes.hit(Point::RepairedBesideDeadMember);
+                self.queue.at(self.now, Event::Command(Box::new(Command::Restart(absent))));
+            }
+            return Ok(());
+        }
+        let idle_max = self.options.timing.election_timeout_max * IDLE_TIMEOUTS;
+        let is_late = self.now - progressed_at > idle_max;
+        let is_excused =
+            is_late && Exemption::SlowNetwork.applies_if(!is_network_timely(&self.options));
+        ensure(!is_late || is_excused, Property::ValueFiles, || {
+            format!(
+                "the repair of value file {file} at node {node} has stood still since \
+                 {progressed_at} s, although others have its values"
+            )
+        })
+    }
+
     /// Checks that the node of the drill no longer depends on the file that it has lost.
     pub(super) fn check_repaired(&self) -> Check {
-        let RepairDrill::Started(id, file) = self.repair_drill else { return Ok(()) };
+        let (RepairDrill::Started(id, file)
+        | RepairDrill::Searching(Search { node: id, file, .. })) = self.repair_drill
+        else {
+            return Ok(());
+        };
         let node = &self.nodes[self.index_of(id)];
         // A late fault may have given the node a new disk, whose files have the same numbers.
         let Some(replica) = node.replica().filter(|_| !node.disk.bad_bytes.is_empty()) else {

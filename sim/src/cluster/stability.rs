@@ -138,7 +138,7 @@ impl Sim {
 
 /// Returns whether a heartbeat round trip always fits in the minimum election timeout, even if the
 /// leader has the slowest clock and the follower the fastest.
-fn is_network_timely(options: &Options) -> bool {
+pub(super) fn is_network_timely(options: &Options) -> bool {
     let Options { timing, network, .. } = options;
     let steps = if options.partial_batch_ppm > 0 { 8 } else { 4 };
     let round_trip = network.delay_max.max(network.delay_min) * 2 + options.input_delay_max * steps;

@@ -114,6 +114,11 @@ impl Sim {
                 self.corrupt_value_file(index);
                 Ok(())
             }
+            StorageEvent::ReadOutage => {
+                self.begin_random_outage(index);
+                Ok(())
+            }
+            StorageEvent::ColdWork => self.ask_for_cold_work(id),
             StorageEvent::Backup => self.back_up_values(index),
             StorageEvent::MemoryShortage => {
                 node.is_short_of_memory = !node.is_short_of_memory;

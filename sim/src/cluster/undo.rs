@@ -57,6 +57,11 @@ impl Sim {
                 undo.excuse(self.checker.compacted_at(last.index));
             } else if let RaftEvent::ConfigurationAdopted { configuration, .. } = event {
                 undo.is_removed |= !configuration.members.contains_key(&node.id);
+            } else if let RaftEvent::SnapshotTaken { .. } = event {
+                // A node that gets its removal and its return at once adopts only the latter.
+                let members = replica.raft().snapshot().map(|meta| &meta.configuration.members);
+                undo.is_removed |= undo.was_admitted()
+                    && members.is_some_and(|members| !members.contains_key(&node.id));
             }
         }
         let raft = replica.raft().inspect();

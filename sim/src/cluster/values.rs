@@ -38,6 +38,9 @@ impl Sim {
             _ => None,
         };
         point.into_iter().for_each(|point| self.coverage.sometimes.hit(point));
+        if job.kind() == JobKind::Copy {
+            self.on_values_copied();
+        }
         let node = &self.nodes[index];
         let result = with_bad_bytes(self.bad_bytes_of(index), || job.run());
         self.deliver(node.id, Input::JobDone(result))

@@ -5,13 +5,13 @@
 //! the node reads [within](with_bad_bytes) its own work. The checker reads the intact bytes.
 
 use crate::random::Random;
-use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
+use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, ReadFault, Sink};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::files::{Directory, FileId, FileKind, MemoryDirectory, SharedFile};
 use raft_kv_core::id::Revision;
 use raft_kv_core::store::Store;
 use raft_kv_core::store::journal::StoreFiles;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -23,6 +23,18 @@ pub(crate) const MISSING: u64 = u64::MAX;
 
 thread_local! {
     static BAD_BYTES: RefCell<BadBytes> = const { RefCell::new(BadBytes::new()) };
+    static HAS_READ: Cell<bool> = const { Cell::new(false) };
+    static HAS_DEVICE_ERRORS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work` of a node whose reads hang or, with `has_errors`, fail. Returns `None` if it needs a
+/// read that the node would have to wait for, or to repeat.
+pub(crate) fn during_outage<T>(has_errors: bool, work: impl FnOnce() -> T) -> Option<T> {
+    HAS_READ.set(false);
+    HAS_DEVICE_ERRORS.set(has_errors);
+    let result = work();
+    HAS_DEVICE_ERRORS.set(false);
+    (!HAS_READ.get()).then_some(result)
 }
 
 /// Runs `work` of a node whose disk has this `bad_bytes`.
@@ -132,7 +144,15 @@ impl ReadAt for File {
         self.bytes.length()
     }
 
+    fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), ReadFault> {
+        if HAS_DEVICE_ERRORS.get() {
+            return Err(ReadFault::Device);
+        }
+        self.read(offset, buffer).map_err(|Corrupt| ReadFault::Corrupt)
+    }
+
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
+        HAS_READ.set(true);
         if BAD_BYTES.with_borrow(|bad_bytes| bad_bytes.contains(&(self.number, MISSING))) {
             return Err(Corrupt);
         }

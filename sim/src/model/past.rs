@@ -253,10 +253,18 @@ impl Model {
             expected == found
         };
         let after = after.unwrap_or(page.head.index);
+        // The entries before a purge have what it has removed.
+        let is_purge = |index: u64| {
+            let command = self.state(Index(index)).command.as_deref();
+            command.is_some_and(|(command, response)| {
+                command.write == Write::Purge && command.session.is_none() && response.is_ok()
+            })
+        };
         is_true(page.head)
             && page.segment.as_ref().map_or(after != page.head.index, |segment| {
                 segment.after() == after
                     && is_true(segment.end)
+                    && !(after.0 + 2..=page.head.index.0).any(is_purge)
                     && (segment.end == page.head
                         || (after.next()..page.head.index).contains(&segment.end.index))
                     && (after.0 + 1..).zip(&segment.entries).all(is_committed)

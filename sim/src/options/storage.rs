@@ -66,6 +66,10 @@ pub enum StorageEvent {
     MemoryShortage,
     /// Another program takes a part of the disk, or gives it back.
     DiskShortage,
+    /// The node's reads of files hang or fail for a while.
+    ReadOutage,
+    /// A tenant compares, keeps and sorts large values.
+    ColdWork,
 }
 
 impl StorageOptions {
@@ -97,11 +101,12 @@ impl Options {
             Focus::Store | Focus::Recovery => 600_000,
             Focus::Membership | Focus::Coordination | Focus::Links => 200_000,
         };
-        let groups: [&[StorageEvent]; 4] = [
+        let groups: [&[StorageEvent]; 5] = [
             &[StorageEvent::Purge],
             &[StorageEvent::Corruption, StorageEvent::Backup],
             &[StorageEvent::MemoryShortage],
             &[StorageEvent::DiskShortage],
+            &[StorageEvent::ReadOutage, StorageEvent::ColdWork, StorageEvent::ColdWork],
         ];
         let chosen = groups.into_iter().filter(|_| random.chance(event_ppm));
         let events = chosen.flatten().copied().collect();

@@ -37,6 +37,7 @@ pub(super) struct AttackedCluster {
     pub(super) tls: Option<Connector>,
     /// Each node's RLIMIT_DATA, from which it derives its own limits.
     pub(super) memory_mib: u64,
+    cache_size: Option<String>,
     binary: PathBuf,
     nodes: Cluster,
     tokens: BTreeMap<&'static str, String>,
@@ -50,6 +51,7 @@ impl AttackedCluster {
         binary: PathBuf,
         has_tls: bool,
         memory_mib: u64,
+        cache_size: Option<String>,
     ) -> Result<Self, String> {
         fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         let mut nodes = Cluster::in_directory(dir, NODES, 0);
@@ -62,7 +64,7 @@ impl AttackedCluster {
             tls = Some(certificates::connector(dir, None).map_err(|error| error.to_string())?);
         }
         let tokens = BTreeMap::new();
-        let mut cluster = Self { tls, memory_mib, binary, nodes, tokens, phase: "" };
+        let mut cluster = Self { tls, memory_mib, cache_size, binary, nodes, tokens, phase: "" };
         (0..NODES).try_for_each(|node| cluster.start_node(node))?;
         let root = channel(cluster.nodes.address(1), root.as_ref());
         let auth = || AuthClient::new(root.clone());
@@ -82,6 +84,7 @@ impl AttackedCluster {
         command.args(member_flags(id, &self.nodes.list(), &self.nodes.data_dir(id)));
         // A quota near the limit on memory, so that large values fill the store as soon as keys do.
         command.arg(format!("--quota={}MiB", (self.memory_mib.max(256) - 160) * 15 / 32));
+        command.args(self.cache_size.iter().map(|size| format!("--cache-size={size}")));
         if self.tls.is_some() {
             command.arg("--certs-dir").arg(certificates::directory(self.nodes.dir(), node + 1));
         }

@@ -134,6 +134,20 @@ impl Flood {
                 ..Self::ordinary()
             };
         }
+        if let Method::Cold(work) = method {
+            let timeout = Duration::from_millis(100);
+            let values = &mut Values::new(&mut random, data, true);
+            return Self {
+                name: method.to_string(),
+                transport: Transport::draw(method, values, &mut random, false),
+                payload: Payload::new(&work.messages(data, &mut random)),
+                nodes: random.pick(&[&(0..1), &(1..2), &(0..3)]).clone(),
+                connections: random.pick(&[1, 4, 32]),
+                streams: random.pick(&[16, 100]),
+                ending: random.pick(&[Ending::Repeats, Ending::Repeats, Ending::Abandons(timeout)]),
+                ..Self::ordinary()
+            };
+        }
         let theme = Theme::of(seed);
         let has_own_frames = theme == Theme::Framing;
         // Most floods use the weakest caller that can make the method do any work. Anyone can open
@@ -267,6 +281,7 @@ impl Transport {
             Method::Ping => return Self::WebSocket { is_json: false },
             Method::Grpc { path, .. } => (("POST", path.clone()), GRPC),
             Method::DeleteAll => (("POST", "/etcdserverpb.KV/DeleteRange".to_owned()), GRPC),
+            Method::Cold(_) => (("POST", "/etcdserverpb.KV/Txn".to_owned()), GRPC),
             Method::Gateway { path, .. } => (("POST", path.clone()), "application/json"),
             Method::Http { route } => (routes::line(route, values), "application/octet-stream"),
         };

@@ -1,5 +1,6 @@
 //! Every method of every API, and how often the search tries each.
 
+use super::cold::ColdWork;
 use super::flood::Theme;
 use super::values::Values;
 use super::{corruption, data, frames, protobuf, routes};
@@ -28,6 +29,8 @@ pub(super) enum Method {
     Ping,
     /// One delete of all the data, while the other floods are running.
     DeleteAll,
+    /// Transactions that need many of the stored values.
+    Cold(ColdWork),
 }
 
 pub(super) struct Methods {
@@ -52,6 +55,7 @@ impl Methods {
                 _ => Method::Gateway { path, descriptor },
             });
         }
+        all.extend(ColdWork::ALL.map(Method::Cold));
         all.extend(routes::ROUTES.map(|route| Method::Http { route }));
         for path in frames::paths() {
             all.extend([false, true].map(|is_json| Method::Frame { path: path.clone(), is_json }));
@@ -123,7 +127,7 @@ impl Method {
             Theme::Mixed => true,
             Theme::Framing => matches!(self, Self::Grpc { .. }),
             // A renewal has a single number, and would crowd out the richer messages.
-            Theme::Corruption => !self.mentions(&["keepalive", "http"]),
+            Theme::Corruption => !self.mentions(&["keepalive", "http", "cold"]),
             Theme::Listening => self.mentions(&["watch", "observe"]),
         }
     }
@@ -141,7 +145,8 @@ impl Method {
             return 1;
         };
         // The other APIs are mostly adapters for these two.
-        let is_direct = matches!(self, Self::Grpc { .. } | Self::Frame { is_json: false, .. });
+        let is_direct =
+            matches!(self, Self::Grpc { .. } | Self::Frame { is_json: false, .. } | Self::Cold(_));
         if is_direct { 4 * weight } else { weight }
     }
 
@@ -185,6 +190,7 @@ impl Method {
             }
             Self::Ping => frames::ping(),
             Self::DeleteAll => protobuf::framed(&data::delete_all().encode_to_vec()),
+            Self::Cold(_) => unreachable!("such a flood builds its own messages"),
         })
     }
 }
@@ -203,6 +209,7 @@ impl fmt::Display for Method {
             Self::Frame { path, is_json: true } => write!(f, "ws-json {}", path.join(".")),
             Self::Ping => write!(f, "ws ping"),
             Self::DeleteAll => write!(f, "grpc delete of all data"),
+            Self::Cold(work) => write!(f, "grpc cold txn {work:?}"),
         }
     }
 }
@@ -216,7 +223,7 @@ mod tests {
     fn every_method_has_requests() {
         let (methods, mut random) = (Methods::all("request.write.txn").unwrap(), Random::new(1));
         let data = Data::draw(&mut random);
-        for (method, _) in &methods.all {
+        for (method, _) in methods.all.iter().filter(|(method, _)| !method.mentions(&["cold"])) {
             let encodes = |_| method.encode(&mut Values::new(&mut random, data, true)).is_some();
             assert!((0..10).any(encodes), "{method}");
         }

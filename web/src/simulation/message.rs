@@ -73,6 +73,7 @@ pub fn classify(sim: &Sim, flight: &Flight) -> (MessageKind, Option<bool>, Term)
             | PeerBody::Profile(_)
             | PeerBody::Quota(_)
             | PeerBody::Repair(_)
+            | PeerBody::Speed(_)
             | PeerBody::StateCheck(_) => None,
         },
     };

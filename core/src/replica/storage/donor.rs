@@ -1,6 +1,6 @@
 //! Helps another member to [repair](super::repairs) a value file.
 
-use crate::id::NodeId;
+use crate::id::{NodeId, Revision};
 use crate::replica::state::State;
 use crate::replica::storage::repair_message::Request;
 use crate::time::Instant;
@@ -14,17 +14,45 @@ const SUSPECT_TIMEOUTS: u32 = 100;
 pub(in crate::replica) struct Donor {
     /// Whether a job is answering a request.
     is_answering: bool,
+    /// The latest request of each member that has had to wait for that job, in order of arrival.
+    waiting: Vec<(NodeId, Request)>,
     /// When each member has last asked for a value.
     asked_at: BTreeMap<NodeId, Instant>,
 }
 
 impl Donor {
-    /// Notes a request, and returns whether to answer it. There is one answer at a time.
-    pub(in crate::replica) fn accept(&mut self, state: &State, from: NodeId) -> bool {
+    /// Whether the node has a store from which to answer. That need not be complete, because the
+    /// receiver verifies each copy, so a node that is still replaying its log helps too.
+    pub(in crate::replica) fn has_store(state: &State) -> bool {
+        let raft = state.raft.inspect();
+        !raft.is_loading() && !raft.is_diverged() && state.store.revision() > Revision(1)
+    }
+
+    /// Queues a request.
+    pub(in crate::replica) fn accept(&mut self, state: &State, from: NodeId, request: Request) {
         let memory = state.config.timing.election_timeout_max * SUSPECT_TIMEOUTS;
         self.asked_at.retain(|_, asked_at| state.now - *asked_at < memory);
         self.asked_at.insert(from, state.now);
-        !std::mem::replace(&mut self.is_answering, true)
+        self.waiting.retain(|(node, _)| *node != from);
+        self.waiting.push((from, request));
+    }
+
+    pub(in crate::replica) fn has_requests(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// The request to answer now, if any. There is one answer at a time.
+    pub(in crate::replica) fn next_request(&mut self) -> Option<(NodeId, Request)> {
+        if self.is_answering || self.waiting.is_empty() {
+            return None;
+        }
+        self.is_answering = true;
+        Some(self.waiting.remove(0))
+    }
+
+    /// Takes all requests that wait, in order to refuse them.
+    pub(in crate::replica) fn take_waiting(&mut self) -> Vec<(NodeId, Request)> {
+        std::mem::take(&mut self.waiting)
     }
 
     pub(in crate::replica) fn on_answered(&mut self) {

@@ -68,6 +68,10 @@ pub enum StorageInput {
     Space(DiskSpace),
     /// From now on, the cache may take at most this many bytes, however large its limit is.
     CacheRoom(u64),
+    /// Identifies the oldest read of a file that is in progress, on any thread, including one that
+    /// has failed and is being repeated. The driver reports each change, at least as often as
+    /// heartbeats are sent, and never uses a number twice.
+    OldestRead(Option<u64>),
     /// The driver could not read a value from a clone of the store, as for a backup.
     Corruption(CorruptFile),
     /// How to keep the undo history, reported before any other input. Without this, the node keeps

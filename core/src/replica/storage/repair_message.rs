@@ -21,7 +21,7 @@ pub(in crate::replica) enum Message {
     Copies {
         /// That of the request.
         number: u64,
-        /// One element for each of its first names.
+        /// One element for each of its first names. A node that cannot help now sends none.
         #[serde(deserialize_with = "deserialize_batch")]
         values: Vec<Option<Bytes>>,
         /// Whether the sender is a leader that is ahead of the node, and has a quorum without it.
@@ -46,6 +46,15 @@ fn deserialize_batch<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 }
 
 impl Request {
+    /// The answer of a node that cannot help now.
+    pub(in crate::replica) fn refusal(&self) -> RepairMessage {
+        RepairMessage(Message::Copies {
+            number: self.number,
+            values: Vec::new(),
+            may_resync: false,
+        })
+    }
+
     /// Reads the requested values from `store`, until they have `bytes_max`. Blocks. Also returns a
     /// file of this node's own that turns out to be corrupt.
     pub(in crate::replica) fn answer(

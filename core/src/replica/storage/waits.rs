@@ -2,8 +2,8 @@
 //!
 //! Three things can wait, and each wait has a name that metrics and `raft-cli doctor` show:
 //!
-//! - A leader holds back a put before it enters the log: [`put_delay`]. The replica's write queue
-//!   counts that as [`Wait::Checkpoint`](crate::request::Wait::Checkpoint).
+//! - A leader holds back a put before it enters the log: [`backpressure`]. The replica's write
+//!   queue counts that as [`Wait::Checkpoint`](crate::request::Wait::Checkpoint).
 //! - A node does not apply its next entry: [`stall_of_apply`], and [`Stall::Defragmentation`].
 //! - The log waits for the holder of a clone: [`Stall::Clone`], decided in `pacing`.
 
@@ -15,20 +15,48 @@ use crate::request::{Stall, Waits};
 use crate::time::{Instant, micros};
 use std::time::Duration;
 
-/// For how long a leader should hold back each put, so that no entry has to wait to be applied.
+/// Which puts a leader holds back, so that no entry has to wait to be applied.
 ///
-/// Only a checkpoint frees the dirty values, and that of a million keys takes seconds. Puts are
-/// therefore only slowed at first, which makes the remaining memory last, and lets none of them
-/// time out.
-pub(super) fn put_delay(state: &State, checkpoints: &Checkpoints) -> Duration {
-    let eighth = state.config.limits.values.dirty_bytes_max / 8;
-    if awaits_checkpoint(state, checkpoints, 7 * eighth) {
+/// Only a checkpoint frees the dirty values and the compacted history, and it can take seconds. A
+/// put waits only if it adds to what is running short. A tenant that adds little is spared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::replica) struct Backpressure {
+    /// For how long a put of large values waits. They are only slowed at first, which makes the
+    /// remaining memory last, and lets none of them time out.
+    pub(in crate::replica) value_delay: Duration,
+    /// Whether the dirty values are so near their limit that no tenant is spared.
+    pub(in crate::replica) is_critical: bool,
+    /// Whether every put waits, because it would displace more history.
+    pub(in crate::replica) holds_history: bool,
+}
+
+impl Backpressure {
+    /// Whether any put may have to wait.
+    pub(in crate::replica) fn is_on(self) -> bool {
+        self != Self::default()
+    }
+}
+
+pub(super) fn backpressure(state: &State, checkpoints: &Checkpoints, undo: &Undo) -> Backpressure {
+    if !is_promising(checkpoints) || !state.is_leader() {
+        return Backpressure::default();
+    }
+    let limits = &state.config.limits;
+    let exceeds = |sixteenths: u64| {
+        state.store.values().dirty_bytes() > limits.values.dirty_bytes_max / 16 * sixteenths
+    };
+    let value_delay = if exceeds(14) {
         Duration::MAX
-    } else if awaits_checkpoint(state, checkpoints, 6 * eighth) {
+    } else if exceeds(12) {
         state.config.timing.election_timeout_max
     } else {
         Duration::ZERO
-    }
+    };
+    // Without an undo history, the node would rather leave a gap in its journal than stall.
+    let journaled = state.store.journaled_revision().filter(|_| undo.settings().is_some());
+    let holds_history =
+        journaled.is_some_and(|revision| state.store.fills_half_the_backlog(revision, limits));
+    Backpressure { value_delay, is_critical: exceeds(15), holds_history }
 }
 
 /// Why the node must not apply its next entry now, if anything prevents that.
@@ -41,7 +69,8 @@ pub(super) fn stall_of_apply(
     if repairs.blocks_apply() {
         return Some(Stall::Repair);
     }
-    if awaits_checkpoint(state, checkpoints, state.config.limits.values.dirty_bytes_max) {
+    let dirty_bytes_max = state.config.limits.values.dirty_bytes_max;
+    if is_promising(checkpoints) && state.store.values().dirty_bytes() > dirty_bytes_max {
         return Some(Stall::Checkpoint);
     }
     // The compacted history exceeds its backlog. It goes to the journal before it is freed.
@@ -55,14 +84,61 @@ pub(super) fn stall_of_apply(
     }
 }
 
-/// Whether more than `bytes_max` of values are dirty, and a checkpoint is about to free some.
+/// Whether a checkpoint is about to free some memory.
 ///
 /// One that has failed holds up nothing, even while it is retried, because only deletes can make
 /// room for it. The log is on the same full disk, so the dirty values cannot grow much further
 /// then.
-fn awaits_checkpoint(state: &State, checkpoints: &Checkpoints, bytes_max: u64) -> bool {
-    let is_promising = checkpoints.is_in_progress() && !checkpoints.is_retrying();
-    is_promising && state.store.values().dirty_bytes() > bytes_max
+fn is_promising(checkpoints: &Checkpoints) -> bool {
+    checkpoints.is_in_progress() && !checkpoints.is_retrying()
+}
+
+/// How long a node's disk takes for its work, apart from the log.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) struct DiskWaits {
+    /// Since when the oldest read that is in progress has been known.
+    pub(in crate::replica) read_started_at: Option<Instant>,
+    /// For how long the current checkpoint has been in progress, or zero if there is none.
+    pub(in crate::replica) checkpoint_time: Duration,
+    /// How long the one before it has taken.
+    pub(in crate::replica) previous_checkpoint_time: Duration,
+    /// Whether the node leads, and holds back puts for the current one.
+    pub(in crate::replica) holds_puts: bool,
+}
+
+/// Measures the [`DiskWaits`].
+#[derive(Clone, Debug, Default)]
+pub(super) struct DiskTimes {
+    /// The number of the oldest read that is in progress, and when it was first reported.
+    oldest_read: Option<(u64, Instant)>,
+    checkpoint_started_at: Option<Instant>,
+    previous_checkpoint_time: Duration,
+}
+
+impl DiskTimes {
+    pub(super) fn set_oldest_read(&mut self, state: &State, number: Option<u64>) {
+        if self.oldest_read.map(|(known, _)| known) != number {
+            self.oldest_read = number.map(|number| (number, state.now));
+        }
+    }
+
+    pub(super) fn set_checkpoint(&mut self, state: &State, is_in_progress: bool) {
+        if is_in_progress {
+            self.checkpoint_started_at.get_or_insert(state.now);
+        } else if let Some(started_at) = self.checkpoint_started_at.take() {
+            self.previous_checkpoint_time = state.now - started_at;
+        }
+    }
+
+    pub(super) fn waits(&self, state: &State, holds_puts: bool) -> DiskWaits {
+        let elapsed = self.checkpoint_started_at.map(|started_at| state.now - started_at);
+        DiskWaits {
+            read_started_at: self.oldest_read.map(|(_, since)| since),
+            checkpoint_time: elapsed.unwrap_or_default(),
+            previous_checkpoint_time: self.previous_checkpoint_time,
+            holds_puts,
+        }
+    }
 }
 
 /// For how long a node has stalled.

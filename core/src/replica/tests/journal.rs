@@ -406,16 +406,20 @@ fn purge_reaches_the_journal_the_values_that_it_pins_and_the_names_of_deleted_ke
 }
 
 #[test]
-fn name_that_the_last_revision_before_a_purge_has_deleted_goes_with_the_next_compaction() {
+fn purge_leaves_no_name_that_the_last_revision_has_deleted() {
     let mut fixture = Fixture::cold(100);
+    let name = key(0);
     fixture.delete(0);
     fixture.write(Write::Purge);
     fixture.collect();
     fixture.flush();
-    let base = fixture.base();
-    fixture.set(1, 1);
-    fixture.compact_into_journal();
-    assert_ne!(fixture.base(), base);
+    fixture.restart();
+    let read = crate::api::Read::History { key: name, before: None };
+    let history = fixture.store.read(&read, &Limits::default(), &mut WorkBudget::new(usize::MAX));
+    assert!(
+        matches!(history, Ok(crate::request::Reply::History(history)) if history.items.is_empty())
+    );
+    assert_eq!(fixture.store.changes_after(Revision(0)).count(), 0);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The lease clock in a cluster that has nothing else to do.
 
-use super::values::Cluster;
+use super::cluster::Cluster;
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);

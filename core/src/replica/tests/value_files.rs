@@ -267,7 +267,10 @@ fn any_flipped_bit_gives_the_right_value_or_an_error_and_a_scrub_finds_it() {
             "byte {offset}"
         );
         let scrub = fixture.store.scrub_from(ScrubPosition::default(), 1 << 20).unwrap();
-        assert_eq!(scrub.run().1, Some(FileId { number: 1, kind: FileKind::Values }));
+        assert_eq!(
+            scrub.run().fault,
+            Some((FileId { number: 1, kind: FileKind::Values }, crate::blocks::ReadFault::Corrupt))
+        );
     }
 }
 

@@ -1,224 +1,11 @@
-//! Checkpoints, the cache and repairs, on nodes whose jobs and checkpoints a test can hold up.
+//! Checkpoints, the cache and repairs.
 
-#![allow(clippy::disallowed_types, reason = "a test corrupts the files that a store shares")]
-
+use super::cluster::{Cluster, SECOND, STEP, compare, large, put};
 use super::*;
-use crate::api::{Compare, KeyRange, Op, Put, Relation, Target, Txn, Watch, WatchEvent};
-use crate::blocks::{Corrupt, NoSpace, ReadAt, Sink};
+use crate::api::{KeyRange, WatchEvent};
 use crate::bytes::Bytes;
-use crate::config::ValueLimits;
-use crate::files::{Directory, FileId, FileKind, MemoryDirectory, SharedFile};
 use crate::replica::storage::Shortage;
-use crate::request::{Consistency, Wait};
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
-
-const STEP: Duration = Duration::from_millis(10);
-const SECOND: Duration = Duration::from_secs(1);
-
-/// Value files, of which those in `corrupted` are unreadable.
-#[derive(Default)]
-pub(super) struct Disk {
-    files: MemoryDirectory,
-    corrupted: Arc<Mutex<BTreeSet<u64>>>,
-}
-
-struct File(u64, SharedFile, Arc<Mutex<BTreeSet<u64>>>);
-
-impl ReadAt for File {
-    fn length(&self) -> u64 {
-        self.1.length()
-    }
-
-    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
-        if self.2.lock().unwrap().contains(&self.0) {
-            Err(Corrupt)
-        } else {
-            self.1.read(offset, buffer)
-        }
-    }
-}
-
-impl Directory for Disk {
-    fn open(&self, id: FileId) -> SharedFile {
-        Arc::new(File(id.number, self.files.open(id), self.corrupted.clone()))
-    }
-
-    fn create(
-        &mut self,
-        kind: FileKind,
-        write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
-    ) -> Result<(u64, SharedFile), NoSpace> {
-        self.files
-            .create(kind, write)
-            .map(|(number, _)| (number, self.open(FileId { number, kind })))
-    }
-}
-
-/// Nodes without a cache. Each value has a file of its own. Node 0 leads.
-#[derive(Default)]
-pub(super) struct Cluster {
-    pub(super) nodes: Vec<(Replica, Disk)>,
-    inputs: Vec<(usize, Input)>,
-    now: Instant,
-    /// The kind of job that does not run, and those jobs.
-    held_kind: Option<JobKind>,
-    held_jobs: Vec<(usize, Job)>,
-    holds_checkpoints: bool,
-    held_checkpoints: Vec<(usize, Box<Snapshot>)>,
-    pub(super) down: Option<usize>,
-    replies: Vec<(Ticket, Response)>,
-    events: Vec<WatchEvent>,
-    last_ticket: Ticket,
-}
-
-fn large(text: &str) -> Bytes {
-    text.repeat(200).into()
-}
-
-fn put(key: &str, text: &str) -> Write {
-    Write::set(key.into(), large(text), Condition::Any)
-}
-
-/// Sets `done` if `key` has the large value of `text`.
-fn compare(key: &str, text: &str) -> Write {
-    let keys = KeyRange::Key(key.into());
-    let target = Target::Value(large(text));
-    let success = vec![Op::Put(Put::new("done".into(), "yes".into()))];
-    let compare = vec![Compare { keys, relation: Relation::Equal, target }];
-    Write::Txn(Txn { compare, success, failure: Vec::new() })
-}
-
-impl Cluster {
-    /// Returns a cluster in which the keys `a` and `b` are cold, in the files 1 and 2.
-    pub(super) fn new(size: u64) -> Self {
-        let member = |id| Member {
-            id: NodeId(id),
-            address: format!("a:{id}"),
-            incarnation: Incarnation(id),
-        };
-        let node = |id| {
-            let mut config =
-                Config::new(NodeId(id), Incarnation(id), (1..=size).map(member).collect(), id);
-            config.limits.values = ValueLimits {
-                cache_bytes: 0,
-                dirty_bytes_max: 2_000,
-                file_bytes: 1,
-                ..ValueLimits::default()
-            };
-            let start = Instant(if id == 1 { 0 } else { 1_000_000 });
-            (Replica::restore(config, Durable::default(), start).unwrap(), Disk::default())
-        };
-        let mut cluster = Self {
-            nodes: (1..=size).map(node).collect(),
-            now: Instant(1_000_000),
-            ..Self::default()
-        };
-        cluster.run(SECOND);
-        assert!(cluster.nodes[0].0.state.is_leader());
-        ["a", "b"].into_iter().for_each(|key| _ = cluster.call(0, put(key, key)).unwrap());
-        cluster.run(SECOND);
-        cluster.inputs.extend((0..cluster.nodes.len()).map(|node| (node, Input::Snapshot)));
-        cluster.run(SECOND);
-        assert!(cluster.nodes.iter().all(|(node, _)| node.store().values().cached_bytes() == 0));
-        cluster
-    }
-
-    pub(super) fn run(&mut self, duration: Duration) {
-        let end = self.now + duration;
-        while self.now < end {
-            self.now = self.now + STEP;
-            for (node, input) in std::mem::take(&mut self.inputs) {
-                if Some(node) != self.down {
-                    self.nodes[node].0.step(self.now, input);
-                }
-            }
-            let down = self.down;
-            (0..self.nodes.len())
-                .filter(|node| Some(*node) != down)
-                .for_each(|node| self.take_effects(node));
-            for (node, job) in
-                self.held_jobs.extract_if(.., |(_, job)| Some(job.kind()) != self.held_kind)
-            {
-                self.inputs.push((node, Input::JobDone(job.run())));
-            }
-            for (node, mut snapshot) in
-                self.held_checkpoints.extract_if(.., |_| !self.holds_checkpoints)
-            {
-                snapshot.store.write_files(&mut self.nodes[node].1, u64::MAX).unwrap();
-                let files = snapshot.store.files();
-                let committed = StorageInput::CheckpointCommitted { files, first_segment: 1 };
-                self.inputs.push((node, committed.into()));
-            }
-        }
-    }
-
-    fn take_effects(&mut self, index: usize) {
-        let node = &mut self.nodes[index].0;
-        node.step(self.now, Input::Wake);
-        let Effects { write, send, jobs, reply, watch, .. } = node.effects();
-        if let Some(write) = write {
-            self.inputs.push((index, Input::Persisted(write.seq)));
-            self.held_checkpoints.extend(write.snapshot.map(|snapshot| (index, snapshot)));
-        }
-        self.held_jobs.extend(jobs.into_iter().map(|job| (index, job)));
-        self.inputs.extend(
-            send.into_iter().map(|envelope| (envelope.to.0 as usize - 1, Input::Peer(envelope))),
-        );
-        self.replies.extend(reply);
-        self.events.extend(watch.into_iter().map(|(_, response)| response.event));
-    }
-
-    fn submit(&mut self, node: usize, request: impl Into<Request>) -> Ticket {
-        self.last_ticket = self.last_ticket.next();
-        let ticket = self.last_ticket;
-        let flow = Flow::default();
-        let caller = Caller::Anonymous;
-        self.inputs.push((node, Input::Call { ticket, flow, caller, request: request.into() }));
-        ticket
-    }
-
-    fn reply(&self, ticket: Ticket) -> Option<Response> {
-        self.replies.iter().find(|reply| reply.0 == ticket).map(|reply| reply.1.clone())
-    }
-
-    /// Returns the response, which must take at most a few steps.
-    pub(super) fn call(&mut self, node: usize, request: impl Into<Request>) -> Response {
-        let ticket = self.submit(node, request);
-        self.run(STEP * 8);
-        self.reply(ticket).expect("the node responds")
-    }
-
-    fn get(&mut self, node: usize, key: &str) -> Result<Option<Bytes>, Error> {
-        let request =
-            Request::Read { read: Read::get(key.into()), consistency: Consistency::Local };
-        let Reply::Range(mut range) = self.call(node, request)? else { panic!("not a range") };
-        Ok(range.items.pop().and_then(|item| item.value))
-    }
-
-    fn watch(&mut self, request: WatchRequest) {
-        let stream = Ticket(1_000);
-        let flow = Flow::default();
-        let caller = Caller::Anonymous;
-        self.inputs.push((0, Input::Watch { stream, flow, caller, request }));
-        self.run(STEP * 4);
-    }
-
-    /// Watches all keys with their previous values, and takes the confirmation.
-    fn watch_all(&mut self) {
-        let watch = Watch { previous: true, ..Watch::new(KeyRange::Prefix(Bytes::new())) };
-        self.watch(WatchRequest::Create { id: 1, watch });
-        assert_eq!(std::mem::take(&mut self.events), [WatchEvent::Created { id: 1 }]);
-    }
-
-    fn corrupt(&mut self, node: usize, file: u64) {
-        self.nodes[node].1.corrupted.lock().unwrap().insert(file);
-    }
-
-    fn corrupt_files(&self, node: usize) -> u64 {
-        self.nodes[node].0.store_status().values.corrupt_files
-    }
-}
+use crate::request::Wait;
 
 #[test]
 fn cold_read_delays_no_write_and_returns_its_value_to_the_cache() {
@@ -418,4 +205,67 @@ fn node_that_no_copy_can_help_resyncs_only_once_a_quorum_does_not_need_it() {
     cluster.down = None;
     cluster.run(SECOND * 30);
     assert!(cluster.nodes[1].0.needs_resync().is_some());
+}
+
+/// Corrupts both files of `node`, and lets a read find that out.
+fn lose_both_values(cluster: &mut Cluster, node: usize) {
+    for (file, key) in [(1, "a"), (2, "b")] {
+        cluster.corrupt(node, file);
+        cluster.submit(node, Read::get(key.into()));
+    }
+}
+
+fn assert_repaired(cluster: &mut Cluster, node: usize) {
+    assert_eq!(cluster.corrupt_files(node), 0);
+    assert_eq!(cluster.get(node, "a"), Ok(Some(large("a"))));
+    assert_eq!(cluster.get(node, "b"), Ok(Some(large("b"))));
+}
+
+#[test]
+fn repair_does_not_wait_for_a_member_that_is_down() {
+    for down in [1, 2] {
+        let mut cluster = Cluster { down: Some(down), ..Cluster::new(3) };
+        lose_both_values(&mut cluster, 0);
+        cluster.run(SECOND / 2);
+        assert_repaired(&mut cluster, 0);
+    }
+}
+
+#[test]
+fn member_helps_two_others_at_once() {
+    let mut cluster = Cluster::new(3);
+    lose_both_values(&mut cluster, 0);
+    lose_both_values(&mut cluster, 1);
+    cluster.run(SECOND / 2);
+    assert_repaired(&mut cluster, 0);
+    assert_repaired(&mut cluster, 1);
+}
+
+#[test]
+fn copy_counts_however_late_it_is() {
+    let mut cluster = Cluster { held_kind: Some(JobKind::Copy), ..Cluster::new(2) };
+    cluster.corrupt(0, 1);
+    cluster.get(0, "a").unwrap_err();
+    cluster.run(SECOND * 20);
+    cluster.held_kind = None;
+    cluster.run(SECOND / 4);
+    assert_repaired(&mut cluster, 0);
+}
+
+#[test]
+fn members_that_replay_their_logs_help_each_other() {
+    let mut cluster = Cluster { held_kind: Some(JobKind::Apply), ..Cluster::new(2) };
+    cluster.corrupt(0, 1);
+    cluster.corrupt(1, 2);
+    cluster.submit(0, compare("a", "a"));
+    cluster.submit(0, compare("b", "b"));
+    cluster.run(SECOND);
+    for (node, _) in &mut cluster.nodes {
+        node.state.restored_commit = node.raft().commit_index();
+        assert!(!node.has_complete_state());
+    }
+    cluster.held_kind = None;
+    cluster.run(SECOND);
+    assert_repaired(&mut cluster, 0);
+    assert_repaired(&mut cluster, 1);
 }

@@ -4,7 +4,7 @@
 use crate::blocks::{Corrupt, NoSpace};
 use crate::error::Limit;
 use crate::files::{Directory, File, FileKind};
-use crate::id::{Index, Revision};
+use crate::id::Revision;
 use crate::store::Store;
 use crate::store::journal::files::{JournalFiles, Progress};
 use crate::store::journal::format::{ChangeFile, ListWriter, RecordWriter, Span, Table, read_list};
@@ -80,13 +80,7 @@ impl Store {
         let files = &self.journal.files;
         let compacted = self.compact_revision();
         let obsolete = files.replayed().partition_point(|file| file.last() <= compacted);
-        // The base of a purge has the names of the keys that its last revision has deleted.
-        let purge = self.last_purge;
-        let has_purged_names = purge.index > Index(0)
-            && (purge.revision == files.progress.base_revision && purge.revision < compacted);
-        has_purged_names
-            || obsolete.max(files.rows.len()) > OBSOLETE_FILES_MAX
-            || self.obsolete_journal_bytes() > 0
+        obsolete.max(files.rows.len()) > OBSOLETE_FILES_MAX || self.obsolete_journal_bytes() > 0
     }
 
     /// By how many bytes a new base would shorten a restart, or 0 unless that is more than half.

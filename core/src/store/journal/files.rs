@@ -244,6 +244,15 @@ impl Store {
         Scrub::next(values.chain(self.journal.files.needed_at_restart()), position, bytes)
     }
 
+    /// The first `bytes` of a file that the store reads, if it has any: of a value file, or else of
+    /// the journal.
+    pub(crate) fn probe(&self, bytes: u64) -> Option<Scrub> {
+        let values = self.values.files().needed_after(self.mvcc.floor());
+        let intact = values.filter(|file| !file.is_missing());
+        let first = intact.chain(self.journal.files.needed_at_restart()).take(1);
+        Scrub::next(first, ScrubPosition::default(), bytes)
+    }
+
     /// An upper bound on the memory of the journal in bytes.
     pub(in crate::store) fn journal_memory_bytes(&self) -> u64 {
         let JournalFiles { changes, rows, tables, .. } = &*self.journal.files;

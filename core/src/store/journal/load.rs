@@ -117,8 +117,8 @@ impl Store {
 
         // The undo history's files are deleted without a checkpoint, and in any order.
         let missing = files.changes.iter().rfind(|changes| changes.file.is_missing());
-        let unreadable = self.values.files().last_unreadable_death(self.compact_revision());
-        let lost = missing.map(ChangeFile::last).max(unreadable);
+        let missing_value = self.values.files().last_missing_death(self.compact_revision());
+        let lost = missing.map(ChangeFile::last).max(missing_value);
         self.journal.files = Arc::new(files);
         self.journal.undo = manifest.oldest.map(|oldest| Undo { retention: Duration::MAX, oldest });
         self.raise_oldest(lost.unwrap_or_default());

@@ -11,6 +11,7 @@ use crate::collections::cow_map::Summary as _;
 use crate::error::Error;
 use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
 use crate::store::mvcc::Mvcc;
+use crate::store::mvcc::sort::sort_by_value;
 use crate::store::page::Page;
 use crate::store::version::{Position, Subtree, Version};
 use crate::values::Values;
@@ -19,7 +20,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// The most bytes that a range may sort by value. Each pass of the sort reads the cold ones again.
+/// The most bytes that a range may sort by value.
 const SORTED_BYTES_MAX: usize = 1 << 30;
 
 impl Mvcc {
@@ -196,7 +197,7 @@ impl Mvcc {
             let passes = selected.len().checked_ilog2().unwrap_or(0) as usize;
             budget.spend(passes * (selected.len() / 2 + bytes / BYTES_PER_UNIT))?;
             if range.sort_by == SortBy::Value {
-                Self::sort_by_value(&mut selected, range.descending, values, budget)?;
+                sort_by_value(&mut selected, range, values, budget)?;
             }
             selected.sort_by(|a, b| {
                 let order = match range.sort_by {
@@ -222,38 +223,6 @@ impl Mvcc {
             count = self.count(&range.keys, at, budget)?;
         }
         Ok(RangeResult { revision, items, count, more })
-    }
-
-    /// A stable merge sort that holds two values at a time, so it needs no memory for cold ones.
-    fn sort_by_value(
-        versions: &mut [&Arc<Version>],
-        descending: bool,
-        values: &Values,
-        budget: &mut WorkBudget,
-    ) -> Result<(), ReadError> {
-        if versions.len() < 2 {
-            return Ok(());
-        }
-        let mut copy = versions.to_vec();
-        let (left, right) = copy.split_at_mut(versions.len() / 2);
-        Self::sort_by_value(left, descending, values, budget)?;
-        Self::sort_by_value(right, descending, values, budget)?;
-        let mut runs = [&*left, &*right];
-        let mut first_of = |run: &[&Arc<Version>]| {
-            let value = run.first().and_then(|version| version.value.as_ref());
-            value.map(|value| budget.read(values, value)).transpose()
-        };
-        let mut heads = [first_of(runs[0])?, first_of(runs[1])?];
-        for slot in versions {
-            let side = match &heads {
-                [Some(left), Some(right)] if descending => usize::from(left < right),
-                [Some(left), Some(right)] => usize::from(left > right),
-                [left, _] => usize::from(left.is_none()),
-            };
-            (*slot, runs[side]) = (runs[side][0], &runs[side][1..]);
-            heads[side] = first_of(runs[side])?;
-        }
-        Ok(())
     }
 
     /// Finds the changes to `keys` from `from` on, without reading those to other keys. `from` must

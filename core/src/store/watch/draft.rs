@@ -97,7 +97,11 @@ impl Held {
 
 /// The waiting responses of some streams, on their way to a job or back from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct WatchLoad(pub(super) Vec<(Ticket, Vec<Held>)>);
+pub(crate) struct WatchLoad {
+    /// Tells the job from the others of its node.
+    pub(super) number: u64,
+    pub(super) streams: Vec<(Ticket, Vec<Held>)>,
+}
 
 impl WatchLoad {
     /// Reads the cold values. Blocks. Streams share a value that they all need.
@@ -105,7 +109,7 @@ impl WatchLoad {
         let mut known = BTreeMap::new();
         let mut result = Ok(());
         let mut origin = None;
-        for (_, responses) in &mut self.0 {
+        for (_, responses) in &mut self.streams {
             let filled = responses.iter_mut().try_for_each(|held| {
                 // The numbers of values and files have a new meaning after a leader's snapshot.
                 let next = held.drafts.as_ref().map(|(_, files)| files.origin()).or(origin);

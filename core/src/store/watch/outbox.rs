@@ -3,9 +3,13 @@
 //! A response is chosen and measured from the lengths of its values alone, so no cursor ever waits
 //! for the disk. The later responses of the same stream wait behind it, which keeps their order.
 //! Its memory is reserved already.
+//!
+//! A job serves the streams of one tenant, so a watch that asks for many cold values delays only
+//! its own tenant. It works on a copy of their responses, so that they can be dropped if it hangs.
 
 use crate::api::{RESPONSE_OVERHEAD_BYTES, WatchEvent, WatchId, WatchResponse};
 use crate::error::Error;
+use crate::fair::Flow;
 use crate::id::{Revision, Ticket};
 use crate::store::Store;
 use crate::store::watch::draft::{Draft, Held, WatchLoad};
@@ -26,7 +30,7 @@ impl Stream {
         // Changes are charged as they are batched.
         self.unacknowledged_bytes += RESPONSE_OVERHEAD_BYTES;
         let response = WatchResponse { revision, event };
-        if self.is_loading || !self.held.is_empty() {
+        if !self.held.is_empty() {
             self.held.push(Held { response, drafts: None });
         } else {
             out.push((stream, response));
@@ -61,62 +65,74 @@ impl Stream {
 impl Watchers {
     /// Whether any response waits for a job, or is with one.
     pub(crate) fn is_loading(&self) -> bool {
-        self.loads > 0 || !self.awaiting_load.is_empty()
+        !self.loads.is_empty() || !self.awaiting_load.is_empty()
     }
 
     /// Queues a stream for a job, if it has responses that wait for one.
     pub(super) fn await_load(&mut self, ticket: Ticket) {
         if let Some(stream) = self.streams.get(&ticket)
             && !stream.held.is_empty()
-            && !stream.is_loading
+            && stream.load.is_none()
             && !self.awaiting_load.contains(ticket)
         {
-            self.awaiting_load.push(ticket, stream.flow, stream.cold_bytes(), ());
+            self.awaiting_load.push(ticket, stream.flow, stream.cold_bytes(), stream.flow);
         }
     }
 
-    /// The responses for another job, if there are any and fewer than `jobs_max` are running.
-    pub(crate) fn start_load(&mut self, jobs_max: usize) -> Option<WatchLoad> {
+    /// The responses for another job, if there are any for which one of `slots` is free.
+    pub(crate) fn start_load(&mut self, slots: usize) -> Option<WatchLoad> {
+        let has_room = |(_, flow): &(Ticket, &Flow)| self.loads.has_room(flow.tenant, slots);
+        let (_, &flow) = self.awaiting_load.heads().find(has_room)?;
+        self.last_load += 1;
+        self.loads.take(self.last_load, flow);
         let mut streams = Vec::new();
         let mut bytes = 0;
-        while self.loads < jobs_max
-            && bytes < LOAD_BYTES
-            && let Some((ticket, ())) = self.awaiting_load.pop()
+        while bytes < LOAD_BYTES
+            && let Some((ticket, _)) = self.awaiting_load.head_of(flow.tenant)
         {
+            self.awaiting_load.serve(ticket);
             let stream = self.streams.get_mut(&ticket).expect("a queued stream exists");
-            (bytes, stream.is_loading) = (bytes + stream.cold_bytes(), true);
-            streams.push((ticket, std::mem::take(&mut stream.held)));
+            bytes += stream.cold_bytes();
+            stream.load = Some(self.last_load);
+            streams.push((ticket, stream.held.clone()));
         }
-        self.loads += usize::from(!streams.is_empty());
-        (!streams.is_empty()).then_some(WatchLoad(streams))
+        Some(WatchLoad { number: self.last_load, streams })
     }
 
     /// Sends what a job has filled in, and what has waited only for that.
-    pub(crate) fn on_loaded(
-        &mut self,
-        WatchLoad(streams): WatchLoad,
-        store: &Store,
-        out: &mut Responses,
-    ) {
-        self.loads -= 1;
-        for (ticket, mut responses) in streams {
+    pub(crate) fn on_loaded(&mut self, load: WatchLoad, store: &Store, out: &mut Responses) {
+        self.loads.release(load.number);
+        for (ticket, responses) in load.streams {
             let Some(stream) = self.streams.get_mut(&ticket) else { continue };
+            if stream.load.take_if(|number| *number == load.number).is_none() {
+                continue;
+            }
             let has_failed = responses.iter().any(|held| held.drafts.is_some());
-            responses.append(&mut stream.held);
-            let ready = responses.iter().take_while(|held| held.drafts.is_none()).count();
-            out.extend(responses.drain(..ready).map(|held| (ticket, held.response)));
-            (stream.held, stream.is_loading) = (responses, false);
+            stream.held.splice(..responses.len(), responses);
+            let ready = stream.held.iter().take_while(|held| held.drafts.is_none()).count();
+            out.extend(stream.held.drain(..ready).map(|held| (ticket, held.response)));
             if has_failed {
-                self.end_corrupt(ticket, store, out);
+                self.end_stream(ticket, &Error::CorruptValue, store, out);
             }
             self.await_load(ticket);
         }
     }
 
-    /// Ends all watches of a stream whose next response has a corrupt value. They send no further
+    /// Ends all watches with `error`, without waiting for any job.
+    pub(crate) fn end_all(&mut self, error: &Error, store: &Store, out: &mut Responses) {
+        if self.count > 0 {
+            for ticket in Vec::from_iter(self.streams.keys().copied()) {
+                self.end_stream(ticket, error, store, out);
+            }
+        }
+    }
+
+    /// Ends all watches of a stream, and drops the changes that it holds back. They send no further
     /// change and report no progress, so each can resume at another node without a gap.
-    fn end_corrupt(&mut self, ticket: Ticket, store: &Store, out: &mut Responses) {
+    fn end_stream(&mut self, ticket: Ticket, error: &Error, store: &Store, out: &mut Responses) {
         let stream = self.streams.get_mut(&ticket).expect("the stream exists");
+        stream.load = None;
+        self.awaiting_load.remove(ticket);
         for held in std::mem::take(&mut stream.held) {
             match held.response.event {
                 WatchEvent::Changes { .. } => self.discarded.push(ticket),
@@ -130,7 +146,7 @@ impl Watchers {
         }
         let ids = Vec::from_iter(stream.watchers.keys().copied());
         for &id in &ids {
-            let event = WatchEvent::Ended { id, error: Error::CorruptValue };
+            let event = WatchEvent::Ended { id, error: error.clone() };
             stream.send(ticket, store.revision(), event, out);
         }
         ids.into_iter().for_each(|id| self.remove((ticket, id)));

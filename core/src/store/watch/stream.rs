@@ -52,9 +52,10 @@ pub(super) struct Stream {
     pub(super) starts: BTreeSet<(Revision, WatchId)>,
     /// The store's revision when a progress report was last requested.
     pub(super) progress_target: Revision,
-    /// Whether a job has some of its responses, and the responses that wait behind those.
-    pub(super) is_loading: bool,
+    /// The responses from the first that has a cold value on.
     pub(super) held: Vec<Held>,
+    /// The number of the job that is reading the values of the first ones, if there is one.
+    pub(super) load: Option<u64>,
 }
 
 #[derive(Clone, Debug)]

@@ -271,9 +271,14 @@ impl Instruments {
                 history.add_event(wall, NodeEvent::Alarm { alarm, is_raised });
                 match (alarm, is_raised) {
                     (Alarm::DiskHung, true) => {
-                        warn!("the disk completes no write; check the device");
+                        warn!("the disk does not complete a write or a read; check the device");
                     }
-                    (Alarm::DiskHung, false) => info!("the disk completes writes again"),
+                    (Alarm::DiskHung, false) => info!("the disk completes writes and reads again"),
+                    (Alarm::Slow, true) => warn!(
+                        "this node waits for its storage much longer than another member, and \
+                         leaves the clients to the others; check its disk and its CPU"
+                    ),
+                    (Alarm::Slow, false) => info!("this node is no longer slower than the others"),
                     _ => {}
                 }
             }

@@ -15,14 +15,14 @@ const REPORT_BYTES: u64 = 256 << 10;
 #[derive(Debug)]
 pub(crate) struct Clones {
     reports: Reports,
-    is_log_waiting: Arc<AtomicBool>,
+    has_waiting_writes: Arc<AtomicBool>,
     /// The flags of the handles, with which their holders are told to hurry.
     handles: Mutex<Vec<(CloneHolder, Weak<AtomicBool>)>>,
 }
 
 impl Clones {
     pub(super) fn new(reports: Reports) -> Self {
-        Self { reports, is_log_waiting: Arc::default(), handles: Mutex::default() }
+        Self { reports, has_waiting_writes: Arc::default(), handles: Mutex::default() }
     }
 
     /// The means for `holder` to report its progress.
@@ -30,7 +30,7 @@ impl Clones {
         Progress {
             holder,
             reports: self.reports.clone(),
-            is_log_waiting: self.is_log_waiting.clone(),
+            has_waiting_writes: self.has_waiting_writes.clone(),
             unreported_bytes: AtomicU64::new(0),
         }
     }
@@ -53,9 +53,9 @@ impl Clones {
         }
     }
 
-    /// Publishes whether the replica holds back a write of the log.
-    pub(crate) fn set_log_waiting(&self, is_waiting: bool) {
-        self.is_log_waiting.store(is_waiting, Ordering::Relaxed);
+    /// Publishes whether the replica holds back any write for the holder of a clone.
+    pub(crate) fn set_waiting_writes(&self, is_waiting: bool) {
+        self.has_waiting_writes.store(is_waiting, Ordering::Relaxed);
     }
 }
 
@@ -64,12 +64,12 @@ impl Clones {
 pub(crate) struct Progress {
     holder: CloneHolder,
     reports: Reports,
-    is_log_waiting: Arc<AtomicBool>,
+    has_waiting_writes: Arc<AtomicBool>,
     unreported_bytes: AtomicU64,
 }
 
 impl Progress {
-    /// Records that `bytes` more have been encoded. Returns whether the log is waiting for
+    /// Records that `bytes` more have been encoded. Returns whether a write is waiting for
     /// progress.
     pub(crate) fn advance(&self, bytes: usize) -> bool {
         let before = self.unreported_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -77,7 +77,7 @@ impl Progress {
             let bytes = self.unreported_bytes.swap(0, Ordering::Relaxed);
             self.reports.send(StorageInput::CloneProgress { holder: self.holder, bytes });
         }
-        self.is_log_waiting.load(Ordering::Relaxed)
+        self.has_waiting_writes.load(Ordering::Relaxed)
     }
 }
 

@@ -14,8 +14,9 @@ use crate::descriptors;
 use crate::storage::files::SYNC_BYTES;
 use crate::storage::files::datadir::{DataDir, create_private, is_full, sync_directory};
 use crate::storage::files::name::{Name, file_name, own_files};
+use crate::storage::files::reads::{Reads, is_missing};
 use raft_kv_backup::Scratch;
-use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
+use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, ReadFault, Sink};
 use raft_kv_core::files::{Directory, FileId, FileKind, SharedFile};
 use raft_kv_core::id::Revision;
 use raft_kv_core::store::journal::StoreFiles;
@@ -71,15 +72,20 @@ impl State {
 
 /// The descriptors that stay open, by the numbers of their files.
 #[derive(Debug, Default)]
-struct OpenFiles(Mutex<BTreeMap<u64, Arc<File>>>);
+struct OpenFiles {
+    descriptors: Mutex<BTreeMap<u64, Arc<File>>>,
+    /// `None` if the node is stopped. A command that reads its files changes none of them, and
+    /// reports an error itself.
+    reads: Option<Arc<Reads>>,
+}
 
 impl OpenFiles {
     fn get(&self, number: u64, path: &Path) -> io::Result<Arc<File>> {
-        if let Some(file) = lock(&self.0).get(&number) {
+        if let Some(file) = lock(&self.descriptors).get(&number) {
             return Ok(file.clone());
         }
         let file = Arc::new(descriptors::retry(|| File::open(path))?);
-        let mut open = lock(&self.0);
+        let mut open = lock(&self.descriptors);
         // The oldest files have the fewest values that are still read.
         if open.len() >= OPEN_FILES_MAX {
             open.pop_first();
@@ -89,7 +95,7 @@ impl OpenFiles {
     }
 
     fn close(&self, number: u64) {
-        lock(&self.0).remove(&number);
+        lock(&self.descriptors).remove(&number);
     }
 }
 
@@ -112,6 +118,13 @@ impl StoredFile {
     fn new(number: u64, path: PathBuf, length: u64, open: &Arc<OpenFiles>) -> Arc<Self> {
         Arc::new(Self { number, path, length, open: open.clone(), failure: Mutex::default() })
     }
+
+    /// After an error, the next attempt opens the file again. A descriptor of a network file system
+    /// can go stale.
+    fn read_once(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let file = self.open.get(self.number, &self.path)?;
+        file.read_exact_at(buffer, offset).inspect_err(|_| self.open.close(self.number))
+    }
 }
 
 impl ReadAt for StoredFile {
@@ -120,20 +133,39 @@ impl ReadAt for StoredFile {
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
-        let file = self.open.get(self.number, &self.path);
-        file.and_then(|file| file.read_exact_at(buffer, offset)).map_err(|error| {
+        let mut read = || self.read_once(offset, buffer);
+        let result = match &self.open.reads {
+            Some(reads) => reads.repeat(&self.path, read),
+            None => read(),
+        };
+        result.map_err(|error| {
             *lock(&self.failure) = Some(error);
             Corrupt
         })
     }
 
+    fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), ReadFault> {
+        let mut read = || {
+            uncache(&*self.open.get(self.number, &self.path)?, offset, buffer.len());
+            self.read_once(offset, buffer)
+        };
+        let result = match &self.open.reads {
+            Some(reads) => reads.attempt(&self.path, read),
+            None => read(),
+        };
+        result.map_err(
+            |error| if is_missing(&error) { ReadFault::Corrupt } else { ReadFault::Device },
+        )
+    }
+}
+
+/// Makes the next read of these bytes come from the device. Does nothing outside Linux.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the call"))]
+fn uncache(file: &File, offset: u64, length: usize) {
     #[cfg(target_os = "linux")]
-    fn uncache(&self, range: std::ops::Range<u64>) {
+    {
         use rustix::fs::{Advice, fadvise};
-        let length = std::num::NonZeroU64::new(range.end - range.start);
-        if let Ok(file) = self.open.get(self.number, &self.path) {
-            let _ = fadvise(&*file, range.start, length, Advice::DontNeed);
-        }
+        let _ = fadvise(file, offset, std::num::NonZeroU64::new(length as u64), Advice::DontNeed);
     }
 }
 
@@ -153,8 +185,8 @@ pub(in crate::storage) trait Explain: Directory {
 
 impl DataFiles {
     /// Lists the files of a directory that has just been recovered.
-    pub(in crate::storage) fn new(dir: &Arc<DataDir>) -> io::Result<Self> {
-        let open = Arc::default();
+    pub(in crate::storage) fn new(dir: &Arc<DataDir>, reads: Arc<Reads>) -> io::Result<Self> {
+        let open = Arc::new(OpenFiles { reads: Some(reads), ..OpenFiles::default() });
         let mut files = BTreeMap::new();
         for (name, path) in own_files(dir.path())? {
             if let Name::File(FileId { number, .. }) = name {
@@ -207,7 +239,7 @@ impl DataFiles {
         let state = &mut *lock(&self.state);
         if state.closed_at.elapsed() >= CLOSE_INTERVAL {
             state.closed_at = Instant::now();
-            lock(&self.open.0).clear();
+            lock(&self.open.descriptors).clear();
         }
         let unused = state.files.extract_if(.., |_, file| Arc::strong_count(file) == 1);
         unused.map(|(_, file)| file.path.clone()).collect()
@@ -219,7 +251,7 @@ impl DataFiles {
     }
 
     /// The directory for one checkpoint or load. `on_written` gets the length of each block, and
-    /// returns whether the log is waiting for it.
+    /// returns whether a write is waiting for it.
     pub(crate) fn directory<F: FnMut(usize) -> bool>(&self, on_written: F) -> Running<'_, F> {
         Running { files: self, on_written, failure: None }
     }
@@ -270,7 +302,7 @@ impl<F: FnMut(usize) -> bool> Running<'_, F> {
             length += block.len() as u64;
             unsynced += block.len();
             result = file.write_all(block);
-            // An early fsync delays no later one of the log, but is of no use while the log waits.
+            // An early fsync delays no later one of the log, but is of no use while writes wait.
             if !(self.on_written)(block.len()) && unsynced >= SYNC_BYTES && result.is_ok() {
                 unsynced = 0;
                 result = file.flush().and_then(|()| file.get_ref().sync_data());

@@ -6,6 +6,7 @@
 
 use crate::descriptors;
 use crate::storage::files::datadir::DataDir;
+use crate::storage::files::reads::{Reads, is_missing};
 use raft_kv_core::id::Index;
 use raft_kv_core::raft::Entry;
 use raft_kv_core::wal::{DiskWrite, LogIndex, LogRange, LogRetention, Op, Run, SEGMENT_BYTES};
@@ -33,6 +34,7 @@ pub struct FoundLog {
 pub(crate) struct OldEntries {
     /// A read must not keep the directory locked after the node has stopped.
     dir: Weak<DataDir>,
+    reads: Arc<Reads>,
     salt: u32,
     index: Mutex<LogIndex>,
     /// A copy of the index's start, for which the driver need not wait.
@@ -47,9 +49,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl OldEntries {
-    pub(in crate::storage) fn new(dir: Weak<DataDir>, found: FoundLog) -> Self {
+    pub(in crate::storage) fn new(dir: Weak<DataDir>, found: FoundLog, reads: Arc<Reads>) -> Self {
         Self {
             dir,
+            reads,
             salt: found.salt,
             start: found.index.start().0.into(),
             index: Mutex::new(found.index),
@@ -109,7 +112,7 @@ impl OldEntries {
             let next = Index(range.first.0 + entries.len() as u64);
             if locate(next).is_some() && self.dir.strong_count() > 0 {
                 warn!(
-                    "log segment {} is corrupt or unreadable near byte {}, so a node that needs \
+                    "log segment {} is corrupt or missing near byte {}, so a node that needs \
                      its entries gets a snapshot; check the disk",
                     run.segment, run.offset
                 );
@@ -123,9 +126,15 @@ impl OldEntries {
         let names = |dir: Arc<DataDir>| (dir.segment(run.segment), dir.retired(run.segment));
         let (live, retired) = self.dir.upgrade().map(names).ok_or(io::ErrorKind::NotFound)?;
         let open = |path| descriptors::retry(|| File::open(path));
-        // A rename goes from the first name to the second, so it cannot hide the file.
-        let file = open(&live).or_else(|_| open(&retired))?;
         let mut bytes = vec![0; run.bytes as usize];
-        file.read_exact_at(&mut bytes, run.offset).map(|()| bytes)
+        self.reads.repeat(&live, || {
+            // A rename goes from the first name to the second, so it cannot hide the file.
+            let file = match open(&live) {
+                Err(error) if is_missing(&error) => open(&retired),
+                opened => opened,
+            };
+            file?.read_exact_at(&mut bytes, run.offset)
+        })?;
+        Ok(bytes)
     }
 }

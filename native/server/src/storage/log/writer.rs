@@ -19,6 +19,7 @@ use crate::storage::files::DISK_FULL_RETRY;
 use crate::storage::files::data::DataFiles;
 use crate::storage::files::datadir::{DataDir, is_full};
 use crate::storage::files::name::{IDENTITY, Name};
+use crate::storage::files::reads::Reads;
 use crate::storage::files::undo;
 use crate::storage::log::live_files::{Fingerprint, LiveFiles};
 use crate::storage::log::old_entries::{FoundLog, OldEntries};
@@ -80,6 +81,7 @@ pub(crate) struct WriterHandle {
     pub(crate) clones: Arc<Clones>,
     pub(crate) old_entries: Arc<OldEntries>,
     pub(crate) data_files: Arc<DataFiles>,
+    pub(crate) reads: Arc<Reads>,
     /// Counts the writes that have failed for lack of space.
     pub(in crate::storage) shortages: Arc<AtomicU64>,
 }
@@ -170,13 +172,15 @@ pub(crate) fn start(
         snapshot: None,
         checked_at: Instant::now(),
     };
+    let reads = Arc::new(Reads::new(fatal.clone()));
     let handle = WriterHandle {
         queue,
         commit: Arc::default(),
         dir: dir.clone(),
         clones: Arc::new(Clones::new(reports.clone())),
-        old_entries: Arc::new(OldEntries::new(Arc::downgrade(&dir), found)),
-        data_files: Arc::new(DataFiles::new(&dir)?),
+        old_entries: Arc::new(OldEntries::new(Arc::downgrade(&dir), found, reads.clone())),
+        data_files: Arc::new(DataFiles::new(&dir, reads.clone())?),
+        reads,
         shortages: Arc::default(),
     };
     let writer = Writer {

@@ -428,10 +428,7 @@ impl Content {
 
 /// Reads an identity file. Returns `None` if it is corrupt.
 fn read_identity(file: &Path) -> Result<Option<Identity>, NodeError> {
-    let bytes = match fs::read(file) {
-        Err(error) if state::is_data_loss(&error) => return Ok(None),
-        read => read.map_err(|error| io_error("read", file, &error))?,
-    };
+    let bytes = fs::read(file).map_err(|error| io_error("read", file, &error))?;
     match std::str::from_utf8(&bytes).map_err(|_| IdentityError::Corrupt).and_then(Identity::decode)
     {
         Ok(identity) => Ok(Some(identity)),

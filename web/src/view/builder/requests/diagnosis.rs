@@ -207,7 +207,16 @@ impl Context<'_> {
                 ),
             )
         } else if is_leader {
-            self.replication(raft).or_else(|| self.congestion(raft))
+            let from_stranger = || {
+                let reason = format!(
+                    "Leader {id} has removed node {contact}, and ignores the writes that it \
+                     forwards. The client times out in {} s, and retries.",
+                    self.retry_seconds()
+                );
+                let is_removed = !raft.configuration().members.contains_key(&contact);
+                is_removed.then(|| Diagnosis::stalled(format!("Node {contact} is removed"), reason))
+            };
+            self.replication(raft).or_else(|| self.congestion(raft)).or_else(from_stranger)
         } else if id != contact {
             let reason = format!(
                 "Node {contact} forwarded the write to node {id}, which is no longer the leader. \

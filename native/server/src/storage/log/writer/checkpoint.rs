@@ -30,6 +30,7 @@ use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
 use std::fs;
 use std::io::Write as _;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -120,10 +121,11 @@ impl Writer {
     /// Waits for the background thread, if there is one. It reports only its success itself.
     fn join_checkpoint(&mut self) -> Result<(), Failure> {
         self.checkpoint = match std::mem::take(&mut self.checkpoint) {
-            Checkpoint::Preparing(thread) => match thread.join().expect("preparing does not panic")
-            {
-                Ok(prepared) => Checkpoint::Prepared(Box::new(prepared)),
-                Err((snapshot, failure)) => {
+            Checkpoint::Preparing(thread) => match thread.join() {
+                // The thread has given up on a read, or has panicked. Either stops the node.
+                Err(cause) => resume_unwind(cause),
+                Ok(Ok(prepared)) => Checkpoint::Prepared(Box::new(prepared)),
+                Ok(Err((snapshot, failure))) => {
                     failure.ignore_if_full()?;
                     self.report_shortage(&snapshot);
                     Checkpoint::Failed(snapshot)
@@ -214,7 +216,7 @@ fn prepare(
             let chunk = encoder.chunk(offset).expect("a local snapshot reads no value");
             let Some((chunk, is_last)) = chunk else { continue };
             file.write_all(&chunk)?;
-            // An early fsync delays no later one of the log, but is of no use while the log waits.
+            // An early fsync delays no later one of the log, but is of no use while writes wait.
             if !progress.advance(chunk.len()) || is_last {
                 let started_at = Instant::now();
                 file.sync_data()?;

@@ -6,6 +6,7 @@ use crate::descriptors;
 use crate::identity::Identity;
 use crate::storage::files::data::{Explain, Stopped};
 use crate::storage::files::datadir::{DataDir, fill_with_zeros};
+use crate::storage::files::reads::is_missing;
 use crate::storage::log::old_entries::FoundLog;
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
@@ -285,20 +286,8 @@ pub(super) fn replay_error(file: &Path, error: ReplayError) -> RecoveryError {
     }
 }
 
+/// An error of the device does not show that anything is lost, so the node stops and keeps its
+/// data.
 pub(super) fn read_error(file: &Path, error: io::Error) -> RecoveryError {
-    if is_data_loss(&error) {
-        RecoveryError::Corrupt(format!("{} is no longer readable ({error})", file.display()))
-    } else {
-        RecoveryError::Unreadable(file.to_owned(), error)
-    }
-}
-
-/// Whether `error` means that a file or its end is gone.
-fn is_missing(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
-}
-
-/// Whether `error` is `EIO`. An unreadable sector is data loss, just like a checksum mismatch.
-pub(super) fn is_data_loss(error: &io::Error) -> bool {
-    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+    RecoveryError::Unreadable(file.to_owned(), error)
 }

@@ -119,7 +119,8 @@ impl StoredState {
         let mut checkpoint = checkpoint.transpose()?.unwrap_or_default();
         checkpoint.store.values_mut().set_limits(limits);
         // Other members can send the values of a lost file. A sole one must not seem to be intact.
-        if let Some(corruption) = checkpoint.store.values().files().unreadable().next()
+        let compacted = checkpoint.store.compact_revision();
+        if let Some(corruption) = checkpoint.store.values().files().unreadable_after(compacted)
             && self.is_sole_member
         {
             return Err(RecoveryError::Corrupt(corruption.to_string()));

@@ -1,0 +1,85 @@
+//! Sorts the keys of a range by their values.
+//!
+//! The sort reads each cold value once, in the order of the files. It holds only the values that
+//! may still be part of the result, so a range with a small limit needs little memory however many
+//! keys it has.
+
+use crate::api::Range;
+use crate::bytes::Bytes;
+use crate::store::budget::{ReadError, WorkBudget};
+use crate::store::version::Version;
+use crate::values::{ValueId, Values};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::sync::Arc;
+
+/// A value in the order of the result. All values of one sort have the same variant.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum SortKey {
+    Ascending(Bytes),
+    Descending(Reverse<Bytes>),
+}
+
+impl SortKey {
+    fn new(value: Bytes, descending: bool) -> Self {
+        if descending { Self::Descending(Reverse(value)) } else { Self::Ascending(value) }
+    }
+
+    fn into_value(self) -> Bytes {
+        let (Self::Ascending(value) | Self::Descending(Reverse(value))) = self;
+        value
+    }
+}
+
+/// Leaves in `versions` the first ones that `range` asks for, and one more if its limit cuts them
+/// off. Equal values stay in key order.
+///
+/// If `budget` has no room for their values, they stay unsorted, and the result is only measured.
+pub(super) fn sort_by_value(
+    versions: &mut Vec<&Arc<Version>>,
+    range: &Range,
+    values: &Values,
+    budget: &mut WorkBudget,
+) -> Result<(), ReadError> {
+    let limit = range.limit.and_then(|limit| usize::try_from(limit).ok());
+    let count = limit.map_or(usize::MAX, |limit| limit.saturating_add(1)).min(versions.len());
+    if !budget.has_room_to_sort(held_bytes_max(versions, count, values)) {
+        return Ok(());
+    }
+
+    let mut places = Vec::from_iter(0..versions.len());
+    places.sort_unstable_by_key(|place| versions[*place].handle());
+    let mut first = BinaryHeap::new();
+    for place in places {
+        let value = versions[place].value.as_ref().expect("a range has no tombstones");
+        first.push((SortKey::new(budget.read(values, value)?, range.descending), place));
+        if first.len() > count {
+            first.pop();
+        }
+    }
+
+    let mut sorted = Vec::with_capacity(count);
+    for (key, place) in first.into_sorted_vec() {
+        let version = versions[place];
+        let is_returned = !range.keys_only && limit.is_none_or(|limit| sorted.len() < limit);
+        if let Some(id) = cold_id(version, values).filter(|_| is_returned) {
+            budget.keep_sorted(id, key.into_value());
+        }
+        sorted.push(version);
+    }
+    *versions = sorted;
+    Ok(())
+}
+
+/// The most bytes of cold values that the sort holds for a result of `count` versions.
+fn held_bytes_max(versions: &[&Arc<Version>], count: usize, values: &Values) -> usize {
+    let cold = versions.iter().filter(|version| cold_id(version, values).is_some());
+    let mut lengths = Vec::from_iter(cold.map(|version| version.value_bytes()));
+    lengths.sort_unstable();
+    lengths.iter().rev().take(count + 1).sum()
+}
+
+/// The number of the value of `version`, if that is cold.
+fn cold_id(version: &Version, values: &Values) -> Option<ValueId> {
+    values.peek(version.value.as_ref()?).err().map(|handle| handle.id)
+}
