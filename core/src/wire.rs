@@ -339,7 +339,7 @@ impl fmt::Display for DecodeError {
             }
             Self::Malformed => write!(f, "a malformed frame"),
             Self::Trailing => write!(f, "a frame with trailing bytes"),
-            Self::Corrupt => write!(f, "a packet that the network has corrupt"),
+            Self::Corrupt => write!(f, "a packet that the network has corrupted"),
         }
     }
 }

@@ -91,7 +91,7 @@ groups:
           description: raft-cli doctor names the nodes, and says what to do.
 
       - alert: RaftKvDiskFailing
-        expr: raft_kv_alarm{alarm=~"disk_full|disk_hung"} == 1
+        expr: raft_kv_alarm{alarm=~"disk_full|disk_hung|slow"} == 1
         for: 1m
         labels:
           severity: critical
