@@ -50,7 +50,10 @@ impl Replica {
     /// Answers the questions about this node's speed.
     pub(super) fn on_probed(&mut self, is_readable: bool) {
         let disk = self.storage.disk_waits(&self.state);
-        let (answer, askers) = self.speed_check.on_probed(&self.state, is_readable, disk);
+        let is_fit = is_readable
+            && self.availability() == Availability::Serving
+            && !self.storage.repairs.blocks_apply();
+        let (answer, askers) = self.speed_check.on_probed(&self.state, is_fit, disk);
         askers.into_iter().for_each(|to| self.send(to, PeerBody::Speed(answer)));
     }
 

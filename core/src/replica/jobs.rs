@@ -218,7 +218,8 @@ impl Query {
     ) -> Result<Built, ReadError> {
         let reply = self.evaluate(store, idle, limits, budget)?;
         let bytes = budget.shortfall().unwrap_or_else(|| reply.size().memory());
-        Error::check_size(limits.reply_bytes_max, bytes).map_err(|reason| self.omitted(reason))?;
+        let fits = Error::check_size(limits.reply_bytes_max, bytes.max(budget.peak_bytes()));
+        fits.map_err(|reason| self.omitted(reason))?;
         let reply = budget.shortfall().is_none().then_some(reply);
         Ok(Built { reply, bytes, items: budget.items() })
     }

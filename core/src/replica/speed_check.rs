@@ -62,11 +62,14 @@ pub(super) struct SpeedCheck {
     /// The commit index when applying had to wait, and that time. It stays until that entry is
     /// applied, so that many short waits add up.
     applying: Option<(Index, Instant)>,
+    /// The numbers of the first and the latest read that were seen during that wait.
+    reads_seen: Option<(u64, u64)>,
     /// Since when the node has waited for its checkpoint.
     checkpoint_awaited_at: Option<Instant>,
     answers: BTreeMap<NodeId, Answer>,
     asked_at: Option<Instant>,
-    transferred_at: Option<Instant>,
+    /// To whom the node has last tried to transfer its leadership, and when.
+    last_transfer: Option<(NodeId, Instant)>,
     /// When the node was last found slow, if that is recent.
     slow_at: Option<Instant>,
     /// The nodes that await this one's answer, and when the read for it has started.
@@ -128,10 +131,10 @@ impl SpeedCheck {
             self.asked_at = Some(state.now);
         }
         // A leader takes no writes during a transfer, so one that fails is not repeated at once.
-        let transferee =
-            faster.filter(|_| state.is_leader() && has_passed(self.transferred_at, limit));
-        if transferee.is_some() {
-            self.transferred_at = Some(state.now);
+        let transferred_at = self.last_transfer.map(|(_, at)| at);
+        let transferee = faster.filter(|_| state.is_leader() && has_passed(transferred_at, limit));
+        if let Some(voter) = transferee {
+            self.last_transfer = Some((voter, state.now));
         }
         Decision { should_ask, transferee }
     }
@@ -143,9 +146,13 @@ impl SpeedCheck {
         let has_ended = |(target, _): &mut (Index, _)| state.applied.index >= *target;
         if self.applying.take_if(|wait| has_ended(wait) || is_for_checkpoint).is_some() {
             self.answers.values_mut().for_each(|answer| answer.applied_at = None);
+            self.reads_seen = None;
         }
         if stall.is_some() && !is_for_checkpoint {
             self.applying.get_or_insert((state.raft.commit_index(), state.now));
+        }
+        if let Some(number) = disk.read_number.filter(|_| self.applying.is_some()) {
+            self.reads_seen = Some((self.reads_seen.map_or(number, |(first, _)| first), number));
         }
         let awaits_checkpoint = is_for_checkpoint || disk.holds_puts;
         self.checkpoint_awaited_at =
@@ -153,7 +160,7 @@ impl SpeedCheck {
     }
 
     /// Of the voters that are much faster at something that this node has long waited for, the one
-    /// with the fastest disk.
+    /// with the fastest disk. One to which a transfer has just failed comes last.
     fn fastest_voter(&self, state: &State, disk: DiskWaits) -> Option<NodeId> {
         let limit = state.config.timing.lag_limit();
         let long_wait = |since: Instant| Some(state.now - since).filter(|wait| *wait >= limit);
@@ -163,15 +170,18 @@ impl SpeedCheck {
                 .saturating_mul(SLOWER_FACTOR)
                 .min(theirs.saturating_add(limit * SLOWER_FACTOR))
         };
+        let reads = self.reads_seen.map_or(0, |(first, latest)| latest.saturating_sub(first));
+        let reads = u32::try_from(reads.saturating_add(1)).unwrap_or(u32::MAX);
         let is_faster = |answer: &Answer| {
             let reads_faster = disk
                 .read_started_at
                 .and_then(long_wait)
                 .is_some_and(|own| is_much_longer(own, answer.read_time));
-            // With an equally slow disk, the voter has only had the values in its cache.
+            // The voter may only have had the values in its cache, so it counts for as long as its
+            // disk would have taken for this node's reads.
             let applies_faster =
                 self.applying.zip(answer.applied_at).is_some_and(|((_, since), applied_at)| {
-                    let theirs = (applied_at - since).max(answer.read_time);
+                    let theirs = (applied_at - since).max(answer.read_time.saturating_mul(reads));
                     long_wait(since).is_some_and(|own| is_much_longer(own, theirs))
                 });
             let checkpoints_faster = self.checkpoint_awaited_at.and_then(long_wait).is_some()
@@ -181,7 +191,9 @@ impl SpeedCheck {
         let is_voter = |node: NodeId| state.raft.configuration().is_voter(node);
         let faster =
             self.answers.iter().filter(|(node, answer)| is_voter(**node) && is_faster(answer));
-        faster.min_by_key(|(_, answer)| answer.read_time).map(|(node, _)| *node)
+        let tried = self.last_transfer.map(|(voter, _)| voter);
+        let best = faster.min_by_key(|(node, answer)| (Some(**node) == tried, answer.read_time));
+        best.map(|(node, _)| *node)
     }
 
     /// Records the parts of a [`SpeedMessage::Answer`].
@@ -211,12 +223,12 @@ impl SpeedCheck {
         is_idle
     }
 
-    /// Returns the answer, and the nodes to which to send it. Those are none if the device was not
-    /// readable, or if this node could not serve their clients.
+    /// Returns the answer, and the nodes to which to send it. Those are none unless this node could
+    /// serve their clients. `is_fit` says that it serves its own, and has read from its device.
     pub(super) fn on_probed(
         &mut self,
         state: &State,
-        is_readable: bool,
+        is_fit: bool,
         disk: DiskWaits,
     ) -> (SpeedMessage, BTreeSet<NodeId>) {
         let probed_at = self.probed_at.take().unwrap_or(state.now);
@@ -227,7 +239,7 @@ impl SpeedCheck {
             read_time: state.now - started_at,
             checkpoint_time: disk.checkpoint_time.max(disk.previous_checkpoint_time),
         };
-        let can_serve = is_readable
+        let can_serve = is_fit
             && !self.is_slow()
             && state.has_complete_state()
             && state.raft.inspect().disk_health() == DiskHealth::Healthy;

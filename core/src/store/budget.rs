@@ -46,6 +46,8 @@ pub struct WorkBudget {
     items: usize,
     items_max: usize,
     item_bytes: usize,
+    sorted_bytes: usize,
+    peak_bytes: usize,
     /// Whether the result lacks an item or a value.
     is_short: bool,
     /// `None` if the operation must not wait for the disk.
@@ -107,6 +109,8 @@ impl WorkBudget {
             items: 0,
             items_max: usize::MAX,
             item_bytes: 0,
+            sorted_bytes: 0,
+            peak_bytes: 0,
             is_short: false,
             reader: None,
             loaded: BTreeMap::new(),
@@ -227,12 +231,24 @@ impl WorkBudget {
         }
     }
 
-    /// Whether a sort may hold `bytes` of cold values. If not, they count as memory that the result
-    /// needs, and it is only measured.
-    pub(super) fn has_room_to_sort(&mut self, bytes: usize) -> bool {
-        self.is_short |= bytes > self.load_bytes_left;
-        self.item_bytes = self.item_bytes.saturating_add(bytes);
+    /// Adds values of `bytes` to those that the operation sorts, and returns the sum.
+    pub(super) fn count_sorted(&mut self, bytes: usize) -> usize {
+        self.sorted_bytes = self.sorted_bytes.saturating_add(bytes);
+        self.sorted_bytes
+    }
+
+    /// Whether a sort may hold large values of `bytes`, of which `cold_bytes` have to be read. If
+    /// not, the result is only measured.
+    pub(super) fn has_room_to_sort(&mut self, bytes: usize, cold_bytes: usize) -> bool {
+        self.is_short |= cold_bytes > self.load_bytes_left;
+        self.peak_bytes = self.peak_bytes.max(self.item_bytes.saturating_add(bytes));
         !self.is_short
+    }
+
+    /// The most memory that the result so far and a sort have needed together, had all values been
+    /// cold. This counts against the limit on a reply, so the cache never decides that.
+    pub(crate) fn peak_bytes(&self) -> usize {
+        self.peak_bytes
     }
 
     /// Keeps the `bytes` of a cold value that a sort has selected. It [had
@@ -284,7 +300,7 @@ impl WorkBudget {
 
     /// The memory that those items need, if any of them was dropped.
     pub(crate) fn shortfall(&self) -> Option<usize> {
-        self.is_short.then_some(self.item_bytes)
+        self.is_short.then_some(self.item_bytes.max(self.peak_bytes))
     }
 }
 

@@ -76,8 +76,8 @@ pub(super) async fn run(
 
     let has_archive = backups.continuous.is_some();
     let archive = if has_archive {
-        "this cluster has an archive, which still holds the history; start a new one, and delete \
-         the old one. Other "
+        "this cluster has an archive, which still holds the history, and may lack the last second \
+         before the purge; start a new one, and delete the old one. Other "
     } else {
         ""
     };

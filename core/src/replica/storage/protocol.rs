@@ -70,7 +70,7 @@ pub enum StorageInput {
     CacheRoom(u64),
     /// Identifies the oldest read of a file that is in progress, on any thread, including one that
     /// has failed and is being repeated. The driver reports each change, at least as often as
-    /// heartbeats are sent, and never uses a number twice.
+    /// heartbeats are sent. It numbers its reads in the order in which they begin.
     OldestRead(Option<u64>),
     /// The driver could not read a value from a clone of the store, as for a backup.
     Corruption(CorruptFile),

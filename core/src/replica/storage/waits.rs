@@ -98,6 +98,8 @@ fn is_promising(checkpoints: &Checkpoints) -> bool {
 pub(in crate::replica) struct DiskWaits {
     /// Since when the oldest read that is in progress has been known.
     pub(in crate::replica) read_started_at: Option<Instant>,
+    /// The number of that read.
+    pub(in crate::replica) read_number: Option<u64>,
     /// For how long the current checkpoint has been in progress, or zero if there is none.
     pub(in crate::replica) checkpoint_time: Duration,
     /// How long the one before it has taken.
@@ -134,6 +136,7 @@ impl DiskTimes {
         let elapsed = self.checkpoint_started_at.map(|started_at| state.now - started_at);
         DiskWaits {
             read_started_at: self.oldest_read.map(|(_, since)| since),
+            read_number: self.oldest_read.map(|(number, _)| number),
             checkpoint_time: elapsed.unwrap_or_default(),
             previous_checkpoint_time: self.previous_checkpoint_time,
             holds_puts,

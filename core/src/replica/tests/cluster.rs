@@ -9,6 +9,7 @@ use crate::bytes::Bytes;
 use crate::config::ValueLimits;
 use crate::files::{Directory, FileId, FileKind, MemoryDirectory, SharedFile};
 use crate::request::Consistency;
+use crate::time::micros;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -81,6 +82,8 @@ pub(super) struct Cluster {
     /// The nodes on which no job ends, and those on which no checkpoint does.
     pub(super) hung_reads: Vec<usize>,
     pub(super) hung_checkpoints: Vec<usize>,
+    /// Whether such a job begins a new read in each step, instead of waiting for its first one.
+    pub(super) counts_reads: bool,
     pub(super) down: Option<usize>,
     /// Who sends the next requests.
     pub(super) flow: Flow,
@@ -165,7 +168,9 @@ impl Cluster {
             for node in 0..self.nodes.len() {
                 let is_reading = self.hung_reads.contains(&node)
                     && self.held_jobs.iter().any(|(owner, _)| *owner == node);
-                self.inputs.push((node, StorageInput::OldestRead(is_reading.then_some(1)).into()));
+                let number = if self.counts_reads { self.now.0 / micros(STEP) } else { 1 };
+                let oldest = StorageInput::OldestRead(is_reading.then_some(number));
+                self.inputs.push((node, oldest.into()));
             }
             let can_end = |(node, _): &mut (usize, _)| {
                 !self.holds_checkpoints && !self.hung_checkpoints.contains(node)

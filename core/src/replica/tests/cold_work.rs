@@ -77,6 +77,25 @@ fn sort_reads_each_value_once() {
 }
 
 #[test]
+fn sort_is_too_large_or_not_whatever_is_cached() {
+    let keys_of_all = Range { keys_only: true, ..Range::new(KeyRange::Prefix(Bytes::new())) };
+    let sorted = Read::Range(Range { sort_by: SortBy::Value, ..keys_of_all });
+    for (reply_bytes_max, fits) in [(30_000, false), (60_000, true)] {
+        for cache_bytes in [0, u64::MAX] {
+            let mut cluster = cluster_with(std::iter::empty());
+            let limits = &mut cluster.nodes[0].0.state.config.limits;
+            limits.values.cache_bytes = cache_bytes;
+            limits.reply_bytes_max = reply_bytes_max;
+            for key in ["c", "d", "e", "f"] {
+                cluster.call(0, put(key, &key.repeat(50))).unwrap();
+            }
+            cluster.run(SECOND);
+            assert_eq!(cluster.call(0, sorted.clone()).is_ok(), fits, "cache {cache_bytes}");
+        }
+    }
+}
+
+#[test]
 fn job_reads_nothing_more_once_its_client_has_gone() {
     let mut cluster =
         Cluster { held_kind: Some(JobKind::Query), ..cluster_with(std::iter::empty()) };

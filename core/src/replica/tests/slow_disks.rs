@@ -54,6 +54,15 @@ fn leadership_stays_if_all_disks_hang_although_only_the_leader_needs_its_own() {
 }
 
 #[test]
+fn leader_that_needs_many_reads_stays_although_the_others_have_the_values_cached() {
+    let mut cluster = Cluster { hung_reads: vec![0], counts_reads: true, ..Cluster::new(3) };
+    cluster.submit(1, compare("a", "a"));
+    cluster.run(SECOND * 10);
+    assert_eq!(cluster.leader(), Some(0));
+    assert_eq!(cluster.nodes[0].0.availability(), Availability::Serving);
+}
+
+#[test]
 fn large_command_makes_no_node_slow() {
     let mut cluster = Cluster { held_kind: Some(JobKind::Apply), ..Cluster::new(3) };
     cluster.submit(0, compare("a", "a"));

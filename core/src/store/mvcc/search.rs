@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// The most bytes that a range may sort by value.
+/// The most bytes that the ranges of one request may sort by value.
 const SORTED_BYTES_MAX: usize = 1 << 30;
 
 impl Mvcc {
@@ -193,7 +193,8 @@ impl Mvcc {
         if !is_key_order {
             let compared = selected.iter().filter(|_| range.sort_by == SortBy::Value);
             let bytes: usize = compared.map(|version| version.value_bytes()).sum();
-            Error::check_size(SORTED_BYTES_MAX, bytes).map_err(ReadError::Failed)?;
+            let total_bytes = budget.count_sorted(bytes);
+            Error::check_size(SORTED_BYTES_MAX, total_bytes).map_err(ReadError::Failed)?;
             let passes = selected.len().checked_ilog2().unwrap_or(0) as usize;
             budget.spend(passes * (selected.len() / 2 + bytes / BYTES_PER_UNIT))?;
             if range.sort_by == SortBy::Value {

@@ -43,7 +43,9 @@ pub(super) fn sort_by_value(
 ) -> Result<(), ReadError> {
     let limit = range.limit.and_then(|limit| usize::try_from(limit).ok());
     let count = limit.map_or(usize::MAX, |limit| limit.saturating_add(1)).min(versions.len());
-    if !budget.has_room_to_sort(held_bytes_max(versions, count, values)) {
+    let held_bytes = held_bytes_max(versions, count, |version| version.large_bytes() > 0);
+    let cold_bytes = held_bytes_max(versions, count, |version| cold_id(version, values).is_some());
+    if !budget.has_room_to_sort(held_bytes.max(cold_bytes), cold_bytes) {
         return Ok(());
     }
 
@@ -71,10 +73,14 @@ pub(super) fn sort_by_value(
     Ok(())
 }
 
-/// The most bytes of cold values that the sort holds for a result of `count` versions.
-fn held_bytes_max(versions: &[&Arc<Version>], count: usize, values: &Values) -> usize {
-    let cold = versions.iter().filter(|version| cold_id(version, values).is_some());
-    let mut lengths = Vec::from_iter(cold.map(|version| version.value_bytes()));
+/// The most bytes that the sort holds for a result of `count` versions, of the values that count.
+fn held_bytes_max(
+    versions: &[&Arc<Version>],
+    count: usize,
+    counts: impl Fn(&Version) -> bool,
+) -> usize {
+    let counted = versions.iter().filter(|version| counts(version));
+    let mut lengths = Vec::from_iter(counted.map(|version| version.value_bytes()));
     lengths.sort_unstable();
     lengths.iter().rev().take(count + 1).sum()
 }

@@ -14,7 +14,7 @@ use crate::descriptors;
 use crate::storage::files::SYNC_BYTES;
 use crate::storage::files::datadir::{DataDir, create_private, is_full, sync_directory};
 use crate::storage::files::name::{Name, file_name, own_files};
-use crate::storage::files::reads::{Reads, is_missing};
+use crate::storage::files::reads::{Reads, is_missing, repeat_offline};
 use raft_kv_backup::Scratch;
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, ReadFault, Sink};
 use raft_kv_core::files::{Directory, FileId, FileKind, SharedFile};
@@ -133,10 +133,10 @@ impl ReadAt for StoredFile {
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
-        let mut read = || self.read_once(offset, buffer);
+        let read = || self.read_once(offset, buffer);
         let result = match &self.open.reads {
             Some(reads) => reads.repeat(&self.path, read),
-            None => read(),
+            None => repeat_offline(&self.path, read),
         };
         result.map_err(|error| {
             *lock(&self.failure) = Some(error);
@@ -384,7 +384,8 @@ impl Explain for Stopped<'_> {
 impl Directory for Stopped<'_> {
     fn open(&self, id: FileId) -> SharedFile {
         let path = self.path.join(file_name(id));
-        let length = fs::metadata(&path).map_or(0, |metadata| metadata.len());
+        let metadata = repeat_offline(&path, || fs::metadata(&path));
+        let length = metadata.map_or(0, |metadata| metadata.len());
         let new = || StoredFile::new(id.number, path, length, &self.open);
         self.opened.borrow_mut().entry(id.number).or_insert_with(new).clone()
     }

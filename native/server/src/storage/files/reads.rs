@@ -13,7 +13,8 @@ use crate::error::NodeError;
 use crate::fatal::Fatal;
 use crate::throttle::Throttle;
 use std::collections::BTreeSet;
-use std::io::{self, ErrorKind};
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
 use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,6 +25,9 @@ use tracing::warn;
 
 /// For how long a read is repeated. That is Linux's default timeout for a command to a disk.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// For how long a command that reads the files of a stopped node repeats a read.
+const OFFLINE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The pause between two attempts doubles within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -63,6 +67,49 @@ impl Drop for Registration<'_> {
 /// Whether `error` means that a file or its end is gone.
 pub(in crate::storage) fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
+}
+
+/// Runs `read` on the file at `path` of a stopped node, and repeats it for a while if the device
+/// fails. A salvage has to get past a bad sector, so the error is then logged and returned.
+pub(in crate::storage) fn repeat_offline<T>(
+    path: &Path,
+    mut read: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    let started_at = Instant::now();
+    let mut pause = PAUSE_MIN;
+    loop {
+        match read() {
+            Err(error) if !is_missing(&error) && started_at.elapsed() >= OFFLINE_PATIENCE => {
+                warn!(
+                    "cannot read {}: {error}; that part counts as lost below, although it may be \
+                     intact, so check the device and the permissions, and run this again",
+                    path.display()
+                );
+                return Err(error);
+            }
+            Err(error) if !is_missing(&error) => sleep(pause),
+            result => return result,
+        }
+        pause = PAUSE_MAX.min(pause * 2);
+    }
+}
+
+/// A file of a stopped node, whose reads are [repeated](repeat_offline).
+pub(in crate::storage) struct OfflineFile<'a> {
+    path: &'a Path,
+    file: File,
+}
+
+impl<'a> OfflineFile<'a> {
+    pub(in crate::storage) fn open(path: &'a Path) -> io::Result<Self> {
+        repeat_offline(path, || File::open(path)).map(|file| Self { path, file })
+    }
+}
+
+impl Read for OfflineFile<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        repeat_offline(self.path, || self.file.read(buffer))
+    }
 }
 
 impl Reads {
@@ -176,6 +223,13 @@ mod tests {
         assert_eq!(result.unwrap(), "content");
         assert_eq!(seen, [Some(1); 3]);
         assert_eq!(reads.oldest(), None);
+    }
+
+    #[test]
+    fn command_on_a_stopped_node_takes_no_passing_error_for_lost_data() {
+        let mut results = vec![Ok("content"), Err(device_error()), Err(device_error())];
+        let result = repeat_offline(Path::new("file"), || results.pop().unwrap());
+        assert_eq!(result.unwrap(), "content");
     }
 
     #[test]

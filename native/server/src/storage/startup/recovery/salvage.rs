@@ -6,12 +6,12 @@
 use super::{Inspected, read_identity};
 use crate::identity::Identity;
 use crate::storage::files::data::Stopped;
+use crate::storage::files::reads::OfflineFile;
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::Index;
 use raft_kv_core::raft::Entry;
 use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{Replay, ReplayError, Replayed, SEGMENT_BYTES, Snapshot};
-use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
@@ -76,7 +76,8 @@ impl Inspected {
             let mut bytes = Vec::new();
             let length = if *number == end.0 { end.1 } else { u64::MAX };
             // What precedes an unreadable sector is still used.
-            let _ = File::open(file).and_then(|file| file.take(length).read_to_end(&mut bytes));
+            let _ =
+                OfflineFile::open(file).and_then(|file| file.take(length).read_to_end(&mut bytes));
             bytes.resize(bytes.len().max(SEGMENT_BYTES as usize), 0);
             replay.push(*number, &bytes)?;
         }
@@ -85,7 +86,7 @@ impl Inspected {
 }
 
 fn read_snapshot(path: &Path) -> Option<Snapshot> {
-    let mut file = BufReader::new(File::open(path).ok()?);
+    let mut file = BufReader::new(OfflineFile::open(path).ok()?);
     let mut decoder = Decoder::for_node(ValueLimits::default());
     let mut files = Stopped::new(path.parent()?);
     loop {
