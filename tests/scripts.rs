@@ -67,7 +67,8 @@
 //!   corrupt 1                    like `wipe`, but the node detects the loss and waits to rejoin
 //!   backup 1, restore 1          copies the disk; puts the copy back into the stopped node
 //!   finish 1                     runs the node's oldest job, which waits for this command
-//!   capacity 1 9000 disk=5000    announces the node's memory; `disk=` is what its disk allows
+//!   capacity 1 9000 disk=5000    announces the node's memory; `disk=` is what its disk allows,
+//!                                and `exhausted` says that it has no free space
 //!     size=8000                  what the disk would allow if it were empty (default: the memory)
 //!   quota 1 bytes=900            gives the node a quota, or none without `bytes=`
 //!   supports 1 2                 announces the highest cluster version that node 1 supports

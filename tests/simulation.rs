@@ -216,7 +216,9 @@ fn a_leader_is_not_deposed_while_writes_saturate_its_links() {
         let storage = options.storage.as_mut().expect("a swarm has storage");
         storage.slow_job_ppm = 0;
         storage.stalls_first_cold_read = false;
-        // A leader that waits for a repair or for a read transfers its leadership.
+        // A leader that waits for a repair or for a read transfers its leadership, and so does one
+        // whose checkpoints find no room.
+        storage.checkpoint_failure_ppm = 0;
         storage
             .events
             .retain(|event| !matches!(event, StorageEvent::Corruption | StorageEvent::ReadOutage));

@@ -210,6 +210,15 @@ impl Links {
         Self { local, peers: BTreeMap::new(), role: (Term(0), false), trial: Trial::default() }
     }
 
+    /// Announces another capacity in the hellos from now on, and accepts the messages that it
+    /// allows on new connections.
+    pub fn set_capacity(&mut self, bytes: u64) {
+        let Local { identity, settings, .. } = &mut self.local;
+        identity.capacity_bytes = Some(bytes);
+        let allowed_bytes = settings.clone().with_capacity(bytes).message_bytes_max;
+        settings.message_bytes_max = settings.message_bytes_max.max(allowed_bytes);
+    }
+
     /// Sets whom to dial. A link outlasts a removal or a change of address, so that the peer can
     /// learn of it.
     pub fn set_members(&mut self, configuration: &Configuration) {

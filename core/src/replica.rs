@@ -381,7 +381,10 @@ impl Replica {
             }
             Input::Persisted(seq) => self.state.raft.step(now, raft::Input::Persisted(seq)),
             Input::Wake => self.state.raft.step(now, raft::Input::Wake),
-            Input::DiskFull(is_full) => self.hint(Hint::DiskFull(is_full)),
+            Input::DiskFull(is_full) => {
+                self.storage.set_log_full(is_full);
+                self.update_fullness();
+            }
             Input::Snapshot => self.storage.checkpoints.request(),
             Input::Watch { stream, flow, caller, request } => {
                 self.on_watch_request(stream, flow, caller, request);
@@ -463,6 +466,7 @@ impl Replica {
         self.effects.fetches.extend(self.spools.release(&self.state));
         self.help_repairs();
         if !has_store {
+            self.update_fullness();
             self.report_limits();
             self.start_watch_loads();
             return self.urgent_effects();
@@ -534,7 +538,9 @@ impl Replica {
         }
         match body {
             PeerBody::Raft(message) => {
-                if let Some(refusal) = self.quotas.refusal(&self.state, from, message.term) {
+                if let Some(refusal) =
+                    self.quotas.refusal(&self.state, &self.storage, from, message.term)
+                {
                     return self.send(from, PeerBody::Quota(refusal));
                 }
                 self.tracker.on_message(self.state.now, &message);

@@ -229,6 +229,20 @@ pub struct Status {
     /// How writes have waited at this node.
     #[serde(default)]
     pub waits: Waits,
+    /// The disk that has no space left, if there is one. That is so before `disk` says that the
+    /// node can log nothing more.
+    #[serde(default)]
+    pub full_disk: Option<FullDisk>,
+}
+
+/// Which of a node's disks is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FullDisk {
+    /// That of the data directory, which usually has the log too.
+    Data,
+    /// That of `--wal-dir`.
+    Log,
 }
 
 /// The limits on one transaction.
@@ -317,6 +331,9 @@ pub struct StoreStatus {
     /// The approximate disk space of this node's undo history in bytes.
     #[serde(default)]
     pub undo_bytes: u64,
+    /// About how many bytes of this node's files the current keys and their values need.
+    #[serde(default)]
+    pub stored_bytes: u64,
     /// This node's large values.
     #[serde(default)]
     pub values: ValueStatus,
@@ -360,6 +377,21 @@ impl StoreStatus {
         }
     }
 
+    /// The limit that forces out history, if any does.
+    pub fn evicting_limit(&self) -> Limit {
+        let fills_disks = self.capacity_bytes.is_some_and(|limit| self.bytes >= limit / 8 * 7);
+        if fills_disks { Limit::Disk } else { Limit::Memory }
+    }
+
+    /// What the keys and leases count for against the nearest limit, in bytes.
+    pub fn nearest_used_bytes(&self) -> u64 {
+        let Some((quota, limit)) = self.quota_bytes.zip(self.limit_bytes()) else {
+            return self.used_bytes;
+        };
+        let scaled = u128::from(self.used_bytes) * u128::from(limit) / u128::from(quota.max(1));
+        scaled.try_into().unwrap_or(u64::MAX)
+    }
+
     /// How much of its nearest limit the store uses, such as `12 % of 2.0 GiB`, if it has one.
     pub fn quota_use(&self) -> Option<String> {
         let percent = self.used_bytes.saturating_mul(100) / self.quota_bytes?.max(1);
@@ -367,7 +399,8 @@ impl StoreStatus {
     }
 
     /// The size that etcd's tools should compare with `quota_bytes`. It includes the history, and
-    /// is never 0, because they divide by it.
+    /// is never 0, because they divide by it. It is both `dbSize` and `dbSizeInUse`, whose
+    /// difference is what a defragmentation would free.
     pub fn database_bytes(&self) -> u64 {
         self.scale_to_quota(self.bytes, self.capacity_bytes).max(self.used_bytes).max(1)
     }

@@ -94,6 +94,8 @@ pub struct Values {
     cache: Cache,
     files: FileSet,
     repairs: Repairs,
+    /// Whether the disk is short, so that even a few dead values are worth collecting.
+    is_disk_short: bool,
 }
 
 /// Adding, reading and releasing values.
@@ -106,6 +108,14 @@ impl Values {
     /// Sets how new values are stored. A loaded store has the limits of its decoder.
     pub fn set_limits(&mut self, limits: ValueLimits) {
         self.limits = limits;
+    }
+
+    pub(crate) fn is_disk_short(&self) -> bool {
+        self.is_disk_short
+    }
+
+    pub(crate) fn set_disk_short(&mut self, is_short: bool) {
+        self.is_disk_short = is_short;
     }
 
     pub(crate) fn limits(&self) -> &ValueLimits {
@@ -284,6 +294,22 @@ impl Values {
     }
 }
 
+/// The files of a snapshot that has been received.
+impl Values {
+    /// Like [`Values::open_files`], for files that must have all values below number `until`. A
+    /// checkpoint should follow soon, because the keys have no journal yet.
+    pub(crate) fn open_received(
+        &mut self,
+        manifest: &Manifest,
+        until: ValueId,
+        directory: &dyn Directory,
+    ) -> bool {
+        let is_valid = manifest.until() == until && self.open_files(manifest, directory);
+        self.files.needs_flush = until > 0;
+        is_valid
+    }
+}
+
 /// The steps of a checkpoint, in their order. They block.
 impl Values {
     /// Writes the dirty values to new files. After an error, nothing has changed.
@@ -320,11 +346,17 @@ impl Values {
 
     /// How many bytes the rewrites that are due would gain. Visits each file, but reads none.
     pub(crate) fn collectable_bytes(&self, collection: Collection) -> u64 {
-        self.rewrites(collection).iter().map(|rewrite| rewrite.gained_bytes).sum()
+        let usual = self.rewrites(collection, None).into_iter().map(|rewrite| rewrite.gained_bytes);
+        usual.sum::<u64>().max(self.gain_max_if_short())
     }
 
-    /// Rewrites a bounded number of files. If there are any, calls `find` once, which must return
-    /// each needed value that its argument selects.
+    fn gain_max_if_short(&self) -> u64 {
+        if self.is_disk_short { collection::gain_max_if_short(&self.files) } else { 0 }
+    }
+
+    /// Rewrites a bounded number of files, and returns the length of the new ones. `find` must pass
+    /// each needed value that its first argument selects to its second. It is called only if there
+    /// is something to rewrite, and twice on a short disk.
     ///
     /// Only the undo history needs a value that has died up to `floor`, and no other node can name
     /// it. If it cannot be read, it is therefore left out.
@@ -332,19 +364,30 @@ impl Values {
         &mut self,
         collection: Collection,
         floor: Revision,
-        find: impl FnOnce(&dyn Fn(Handle) -> bool) -> Vec<Reference>,
+        mut find: impl FnMut(&dyn Fn(Handle) -> bool, &mut dyn FnMut(Reference)),
         directory: &mut dyn Directory,
-    ) -> Result<(), NoSpace> {
+    ) -> Result<u64, NoSpace> {
         self.files.on_checkpoint();
-        let mut rewrites = self.rewrites(collection);
+        let counted_bytes = (self.gain_max_if_short() > 0).then(|| {
+            let mut bytes = vec![0; self.files.list().len()];
+            find(&|_| true, &mut |Reference { handle, .. }| {
+                if let Some(index) = self.files.index_of(handle) {
+                    bytes[index] += u64::from(handle.length);
+                }
+            });
+            bytes
+        });
+        let mut rewrites = self.rewrites(collection, counted_bytes.as_deref());
         self.files.needs_flush = collection::limit(&mut rewrites, collection);
         if rewrites.is_empty() {
-            return Ok(());
+            return Ok(0);
         }
         let mut is_selected = vec![false; self.files.list().len()];
         rewrites.iter().for_each(|rewrite| is_selected[rewrite.files.clone()].fill(true));
         let index_of = |handle| self.files.index_of(handle);
-        let mut needed = find(&|handle| index_of(handle).is_some_and(|index| is_selected[index]));
+        let mut needed = Vec::new();
+        let selects = |handle| index_of(handle).is_some_and(|index| is_selected[index]);
+        find(&selects, &mut |reference| needed.push(reference));
         needed.sort_unstable_by_key(|reference| reference.handle.id);
 
         let mut replaced = BTreeSet::new();
@@ -363,14 +406,20 @@ impl Values {
                 Err(WriteError::NoSpace) => return Err(NoSpace),
             }
         }
+        let written_bytes = written.iter().map(|file| file.file.entry.length).sum();
         self.files.replace(|number| replaced.contains(&number), written);
         self.files.corruption = corruption;
         self.on_new_files();
-        Ok(())
+        Ok(written_bytes)
     }
 
-    fn rewrites(&self, collection: Collection) -> Vec<collection::Rewrite> {
-        collection::rewrites(&self.files, &self.repairs, collection, self.limits.file_bytes)
+    fn rewrites(
+        &self,
+        collection: Collection,
+        counted_bytes: Option<&[u64]>,
+    ) -> Vec<collection::Rewrite> {
+        let file_bytes = self.limits.file_bytes;
+        collection::rewrites(&self.files, &self.repairs, collection, file_bytes, counted_bytes)
     }
 
     /// Writes the values of `references`, whose numbers ascend, to as many files as they need.

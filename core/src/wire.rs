@@ -211,6 +211,8 @@ pub struct RestorePlan {
     pub source_members: Vec<String>,
     /// The addresses of the initial members that the operator has given up.
     pub abandoned: Vec<String>,
+    /// The free disk space that each node needs for the uploaded file and for the result, in bytes.
+    pub needed_bytes: u64,
 }
 
 /// How to restore an uploaded file.

@@ -117,6 +117,10 @@ struct Args {
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 
+    /// Keep the log in a folder of this directory, on a disk of its own with at least 512 MiB
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<PathBuf>,
+
     /// Let the leader serve reads under a read lease, without contacting a quorum. Safe only if no
     /// node's clock drifts from real time by more than PERCENT (1 to 50, including time spent
     /// suspended). Takes effect once the followers have the flag too. Without this flag, reads do
@@ -142,10 +146,15 @@ struct Args {
     history_retention: Vec<Bound>,
 
     /// For how long raft-cli history, diff and revert can read a change after it was made, even if
-    /// it is compacted. It is kept in files, which take at most a tenth of the disk. 0 or `off`
+    /// it is compacted. It is kept in files, up to --undo-size. 0 or `off`
     /// removes them [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = retention::parse_undo)]
     undo_retention: Option<Duration>,
+
+    /// The most disk space for those changes, such as 10GiB. They also leave a fifth of the file
+    /// system free [default: a tenth of the disk, and no more than --quota]
+    #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
+    undo_size: Option<u64>,
 
     /// The memory for caching values, such as 1GiB. Other values are read from the disk when they
     /// are needed [default: a tenth of the memory]
@@ -441,6 +450,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         timing,
         history_retention,
         undo_retention: args.undo_retention.unwrap_or(default.undo_retention),
+        undo_bytes: args.undo_size,
+        wal_dir: args.wal_dir,
         bcrypt_cost: args.bcrypt_cost,
         slow_request_ms: args.slow_request,
         quota_bytes: args.quota,

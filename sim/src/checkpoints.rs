@@ -13,8 +13,8 @@ pub(crate) struct Checkpoints {
     pub(crate) has_failed: bool,
     /// The revision up to which the replica has released the undo history.
     pub(crate) undo_released: Revision,
-    /// How many spare segments are lent to the checkpoint.
-    pub(crate) lent_spares: usize,
+    /// The size that the reserve should have.
+    pub(crate) reserve_bytes: u64,
     /// The latest purge for which a segment was started, and the number of that segment.
     pub(crate) purge_segment: (Index, u64),
     /// The purge that only waits for the segments before that one to be deleted.

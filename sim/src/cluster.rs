@@ -19,6 +19,7 @@ mod read_outages;
 mod repair_drill;
 mod scripted_clients;
 mod sick_node;
+mod space_drill;
 mod stability;
 mod stalled_jobs;
 mod startup;
@@ -42,6 +43,7 @@ use crate::cluster::link_phase::LinkPhase;
 use crate::cluster::operator::Operator;
 use crate::cluster::repair_drill::RepairDrill;
 use crate::cluster::sick_node::SickPhase;
+use crate::cluster::space_drill::SpaceDrill;
 use crate::cluster::stability::StabilityPhase;
 use crate::cluster::stalled_jobs::StalledJob;
 use crate::cluster::targeted::Targeted;
@@ -124,6 +126,7 @@ pub struct Sim {
     /// The slowest member's lag, in entries, at the start of each recovery period.
     lags: Vec<u64>,
     repair_drill: RepairDrill,
+    space_drill: SpaceDrill,
     /// Set once the cluster has converged.
     stability: Option<StabilityPhase>,
     /// How often the stability phase has been restarted.
@@ -213,6 +216,7 @@ impl Sim {
             recovery_deadline: Instant(0),
             lags: Vec::new(),
             repair_drill: RepairDrill::NotStarted,
+            space_drill: SpaceDrill::NotStarted,
             stability: None,
             stability_restarts: 0,
             sick_phase: None,
@@ -466,6 +470,7 @@ impl Sim {
             Event::CheckpointWritten(id) => self.on_checkpoint_written(id),
             Event::CloneReport(id, start, input) => self.on_clone_report(id, start, *input),
             Event::Storage => self.on_storage_event(),
+            Event::SpaceDrill => self.on_space_drill_step(),
             Event::Fetched(id, start, fetch) => self.finish_fetch(id, start, *fetch),
             Event::Client(client) => self.poll_client(client),
             // A late repair from the fault plan must not cure the sick node.

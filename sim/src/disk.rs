@@ -265,6 +265,22 @@ impl Disk {
         self.synced.always_has_room = true;
     }
 
+    /// Makes the next checkpoint plan for a disk that has `free_bytes`, or else for any disk.
+    pub(crate) fn set_free_bytes(&mut self, free_bytes: Option<u64>) {
+        self.synced.free_bytes = free_bytes;
+    }
+
+    /// See [`ValueFiles::held_bytes`].
+    pub(crate) fn held_bytes(&self, own: Option<&StoreFiles>, released: Revision) -> u64 {
+        self.synced.values.held_bytes(own, released)
+    }
+
+    /// The total length of the segments that recovery needs, in bytes.
+    pub(crate) fn live_log_bytes(&self) -> u64 {
+        let live = self.synced.segments.range(self.first_live_segment()..);
+        live.map(|(_, segment)| segment.len() as u64).sum()
+    }
+
     /// Writes the files of a checkpoint that then fails, so that no snapshot lists them.
     pub(crate) fn fail_checkpoint(&mut self, snapshot: &Snapshot) {
         self.synced.write_files(&mut snapshot.clone());
@@ -325,6 +341,7 @@ impl Disk {
         (self.index, self.retention) = (index, LogRetention::ALL);
         self.wal = Some(Wal::resume(self.owner, self.salt(), self.segment_bytes, &replayed));
         self.synced.identity.starts += 1;
+        self.synced.value_limits = self.value_limits;
         (self.idle_since, self.is_corrupt) = (now, false);
         let tail = &replayed.tail;
         sometimes.hit_if(tail.torn, Point::TornTail);

@@ -61,6 +61,7 @@ mod sometimes;
 pub mod standalone;
 pub mod trace;
 mod undo;
+mod volumes;
 mod workload;
 
 pub use checker::{Property, Violation};

@@ -378,7 +378,13 @@ impl Model {
 
     /// If the history exceeds its room in a limit, compacts it to 15/16 of that room.
     fn evict_for(&self, state: &mut State, limit: Limit, capacity: u64) {
-        let room = capacity.saturating_sub(self.used(state, limit)).max(capacity / 16);
+        let used = self.used(state, limit);
+        let room = match limit {
+            Limit::Disk if used > capacity => {
+                (capacity + capacity / 16).saturating_sub(used).max(capacity / 16 / 16)
+            }
+            _ => capacity.saturating_sub(used).max(capacity / 16),
+        };
         let (mut bytes, mut oldest_fitting) = (0, state.revision);
         for revision in (state.compacted.0..=state.revision.0).rev().map(Revision) {
             bytes += self.own_bytes(revision);
@@ -398,7 +404,15 @@ impl Model {
     fn check_growth(&self, state: &State, draft: &Draft) -> Result<(), Error> {
         for (limit, _) in state.limits() {
             let size = |item: &Item| size(item, limit);
-            let grows = |it: &KeyChange| size(&it.item) > it.previous.as_ref().map_or(0, size);
+            let length = |item: &Item| item.value.as_ref().map_or(0, |value| value.len());
+            // The disk limit lets a value grow by an eighth, up to 64 bytes.
+            let is_tolerated = |new: &Item, old: &Item| {
+                limit == Limit::Disk && length(new) <= length(old) + (length(old) / 8).min(64)
+            };
+            let grows = |KeyChange { item, previous, .. }: &KeyChange| match previous {
+                Some(old) => size(item) > size(old) && !is_tolerated(item, old),
+                None => size(item) > 0,
+            };
             if draft.changes.iter().any(grows) {
                 self.check_space(state, limit)?;
             }

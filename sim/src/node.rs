@@ -7,6 +7,7 @@ use crate::disk::Disk;
 use crate::memory::Memory;
 use crate::queue::Key;
 use crate::undo::UndoDisk;
+use crate::volumes::Volumes;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Process, StartId, Term};
 use raft_kv_core::link::Links;
@@ -64,6 +65,8 @@ pub struct Node {
     pub(crate) peer_processes: BTreeMap<NodeId, Process>,
     /// The disk has no free space for new commands.
     pub(crate) disk_is_full: bool,
+    /// Its file systems, while their space is counted.
+    pub(crate) volumes: Option<Volumes>,
     /// How many eighths of its disk other programs have taken, once that has changed.
     pub(crate) disk_eighths_taken: Option<u64>,
     /// The node has replaced a lost one, on a machine that is too small for the cluster.
@@ -114,6 +117,7 @@ impl Node {
             stale_response_term: Term::default(),
             peer_processes: BTreeMap::new(),
             disk_is_full: false,
+            volumes: None,
             disk_eighths_taken: None,
             is_undersized: false,
             is_short_of_memory: false,

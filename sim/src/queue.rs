@@ -34,6 +34,8 @@ pub(crate) enum Event {
     CloneReport(NodeId, u64, Box<StorageInput>),
     /// The next of the seed's storage events happens.
     Storage,
+    /// The next step of the space drill.
+    SpaceDrill,
     /// A job finishes that a node began in its start with this number.
     JobDone(NodeId, u64, Job),
     /// A read from the disk finishes that a node began in its start with this number.

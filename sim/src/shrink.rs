@@ -168,6 +168,7 @@ const OPTION_SIMPLIFICATIONS: &[fn(&mut Options)] = &[
     |options| options.storage.iter_mut().for_each(|storage| storage.checkpoint_failure_ppm = 0),
     |options| options.storage.iter_mut().for_each(|storage| storage.slow_job_ppm = 0),
     |options| options.storage.iter_mut().for_each(|storage| storage.has_repair_drill = false),
+    |options| options.storage.iter_mut().for_each(|storage| storage.has_space_drill = false),
     |options| options.faults.iter_mut().for_each(|it| it.targeted.acknowledgement_interval = None),
     |options| options.faults.iter_mut().for_each(|it| it.targeted.transition_interval = None),
     |options| options.faults.iter_mut().for_each(|it| it.targeted.change_interval = None),

@@ -7,12 +7,20 @@ use raft_kv_core::replica::storage::{DiskSpace, StorageInput, Volume};
 use raft_kv_core::store::journal::undo::UndoSettings;
 use std::time::Duration;
 
-/// The length of a segment in a node's measurements of its disk. It is tiny, so that the rules
-/// which divide the disk suit the simulator's small limits.
-pub(crate) const MEASURED_SEGMENT_BYTES: u64 = 64;
+/// The length of a segment in a node's measurements of its disk.
+const MEASURED_SEGMENT_BYTES: u64 = 4 << 10;
 
 /// The space on a disk that is not short of it.
 const ROOMY_DISK_BYTES: u64 = 1 << 50;
+
+/// What a disk has too little free space for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shortage {
+    None,
+    ForUndo,
+    ForDeadValues,
+    ForAnything,
+}
 
 /// What the simulator knows about the undo history of one incarnation.
 #[derive(Clone, Debug)]
@@ -25,8 +33,8 @@ pub(crate) struct UndoDisk {
     off_ppm: u32,
     /// Whether the retention and the space are so short that the node may drop any history.
     pub(crate) is_short: bool,
-    /// If other programs have taken a part of the disk, how much data it can still hold.
-    pub(crate) available_bytes: Option<u64>,
+    /// How much other programs have left of the disk.
+    pub(crate) shortage: Shortage,
     /// The least space that any measurement has left for the history.
     pub(crate) room_bytes: u64,
     /// Whether the node may not yet know that its checkpoints succeed again.
@@ -50,12 +58,13 @@ impl UndoDisk {
         let is_short = random.chance(200_000);
         let seconds = if is_short { random.pick(&[1, 86_400]) } else { 86_400 };
         let retention = Duration::from_secs(seconds);
+        let bytes_max = if is_short { random.pick(&[None, Some(1 << 10)]) } else { Some(u64::MAX) };
         Self {
-            settings: UndoSettings { retention, since: Index(0), incarnation },
+            settings: UndoSettings { retention, bytes_max, since: Index(0), incarnation },
             is_on: false,
             off_ppm: random.pick(&[0, 0, 40_000, 160_000]),
             is_short,
-            available_bytes: None,
+            shortage: Shortage::None,
             room_bytes: u64::MAX,
             has_failed_checkpoint: false,
             has_corrupt_journal: false,
@@ -77,26 +86,25 @@ impl UndoDisk {
         is_on.then_some(self.settings)
     }
 
-    /// Measures the whole disk, as a real node does several times a second.
+    /// Makes up a measurement of the disk. Only the [space drill](crate::volumes) counts real
+    /// bytes.
     pub(crate) fn measure(&mut self) -> StorageInput {
-        // A disk holds a quarter of what four segments leave.
-        let holding = |bytes: u64| 4 * (bytes + MEASURED_SEGMENT_BYTES);
-        let usable_bytes = self.available_bytes.map_or(ROOMY_DISK_BYTES, holding);
-        let mut data = Volume { total_bytes: ROOMY_DISK_BYTES, free_bytes: usable_bytes };
-        if self.is_short {
-            let free_bytes = self.random.pick(&[1 << 10, 1 << 30, 1 << 30]).min(usable_bytes);
-            data = Volume { total_bytes: 20 << 10, free_bytes };
+        let (free_bytes, own_bytes) = match self.shortage {
+            Shortage::None => (ROOMY_DISK_BYTES, 0),
+            Shortage::ForUndo => (1 << 30, 0),
+            Shortage::ForDeadValues => (1 << 30, 1 << 40),
+            Shortage::ForAnything => (0, 1 << 40),
+        };
+        let is_small = self.is_short && self.random.chance(700_000);
+        let total_bytes = if is_small { 20 << 10 } else { ROOMY_DISK_BYTES };
+        if self.shortage != Shortage::None {
+            self.room_bytes = 0;
         }
-        let room_bytes = (data.free_bytes - MEASURED_SEGMENT_BYTES) / 2;
-        self.room_bytes = self.room_bytes.min(room_bytes);
-        let own_bytes = usable_bytes - data.free_bytes;
         StorageInput::Space(DiskSpace {
-            data,
-            log: Volume { total_bytes: ROOMY_DISK_BYTES, free_bytes: ROOMY_DISK_BYTES },
             own_bytes_min: own_bytes,
             own_bytes_max: own_bytes,
-            retired_bytes: 0,
             segment_bytes: MEASURED_SEGMENT_BYTES,
+            ..DiskSpace::empty(Volume { total_bytes, free_bytes })
         })
     }
 

@@ -7,6 +7,7 @@ use crate::links::Links;
 use crate::machine::{Machine, tracer};
 use crate::node::{EXIT_TIMEOUT, Node, wait_for_exit};
 use crate::random::Random;
+use crate::volume::Volume;
 use futures_util::future::join_all;
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{Index, NodeId};
@@ -203,6 +204,7 @@ impl FaultyCluster {
     /// Kills a node and deletes its data directory.
     pub(crate) fn wipe(&mut self, id: usize) -> Result<(), String> {
         self.kill(id);
+        self.node(id).wipe_log();
         self.processes.wipe(id as u64)
     }
 
@@ -222,18 +224,20 @@ impl FaultyCluster {
         self.node(id).restore_backup()
     }
 
-    /// Fills a node's disk except for `left` bytes, until the cluster is healed.
-    pub(crate) fn fill_disk(&mut self, id: usize, left: u64) -> Result<(), String> {
-        self.node(id).volume.fill(left)
+    /// Fills one of a node's disks almost or wholly, until the cluster is healed.
+    pub(crate) fn fill_disk(&mut self, id: usize, random: &mut Random) -> Result<(), String> {
+        let mut volumes = self.node(id).volumes();
+        random.shuffle(&mut volumes);
+        volumes[0].fill(random.below(256 << 10))
     }
 
     /// Cuts the nodes' power. All disks stop first, as nearly simultaneously as possible, and then
     /// the processes are killed. The disks return at once, because a second fault may need them.
     pub(crate) async fn cut_power(&mut self, ids: &[usize]) -> Result<(), String> {
-        ids.iter().try_for_each(|id| self.node(*id).volume.cut_power())?;
+        let volumes = Vec::from_iter(ids.iter().flat_map(|id| self.node(*id).volumes()));
+        volumes.iter().try_for_each(Volume::cut_power)?;
         ids.iter().for_each(|id| self.kill(*id));
-        for id in ids {
-            let volume = self.node(*id).volume.clone();
+        for volume in volumes {
             spawn_blocking(move || volume.power_up()).await.expect("no panic")?;
         }
         Ok(())
@@ -286,7 +290,7 @@ impl FaultyCluster {
             tracer.signal(Signal::TERM);
             wait_for_exit(tracer).await;
         }
-        self.nodes.iter().for_each(|node| node.volume.free_space());
+        self.nodes.iter().flat_map(Node::volumes).for_each(|volume| volume.free_space());
         // Sometimes stagger the starts, so that a majority moves on without entries that only a
         // late node has.
         let (mut ids, is_staggered) = (self.ids(), random.chance(50));
@@ -403,7 +407,7 @@ impl FaultyCluster {
     pub(crate) fn remove(mut self) {
         for node in &self.nodes {
             self.processes.kill(node.id as u64);
-            node.volume.remove();
+            node.volumes().iter().for_each(Volume::remove);
         }
     }
 

@@ -228,7 +228,7 @@ impl Fault {
             Self::FullDisk(target) => {
                 let nodes = choose(target, cluster, random).await;
                 for node in &nodes {
-                    cluster.fill_disk(*node, random.below(256 << 10))?;
+                    cluster.fill_disk(*node, random)?;
                 }
                 Ok(nodes)
             }

@@ -3,7 +3,7 @@
 
 use crate::command::run;
 use crate::hosts::Host;
-use crate::volume::{Kind, Volume};
+use crate::volume::{DATA_BYTES, Kind, Volume};
 use raft_kv_launcher::skipped;
 use std::fmt::Write as _;
 use std::os::unix::process::CommandExt;
@@ -108,7 +108,7 @@ fn isolate_names(dir: &Path) -> Result<(), String> {
 
 /// Tests that synced data survives a power cut and that unsynced data does not.
 fn try_power_cut(dir: &Path) -> Result<(), String> {
-    let volume = Volume::create(dir, "probe", Kind::Image)?;
+    let volume = Volume::create(dir, "probe", Kind::Image, DATA_BYTES)?;
     let (kept, lost) = (volume.path().join("kept"), volume.path().join("lost"));
     let synced = || {
         fs::write(&kept, "kept")?;
@@ -149,7 +149,7 @@ pub(crate) fn clock_offset_prefix(seconds: u64) -> [String; 6] {
 }
 
 fn try_full_disk(dir: &Path) -> Result<(), String> {
-    let volume = Volume::create(dir, "probe", Kind::Memory)?;
+    let volume = Volume::create(dir, "probe", Kind::Memory, DATA_BYTES)?;
     let full = volume.fill(0);
     let rejected = fs::write(volume.path().join("more"), [1; 8 << 10]).is_err();
     volume.remove();

@@ -4,7 +4,7 @@ use crate::command::run;
 use crate::hosts::Host;
 use crate::machine::{Machine, clock_offset_prefix};
 use crate::random::Random;
-use crate::volume::Volume;
+use crate::volume::{DATA_BYTES, LOG_BYTES, Volume};
 use raft_kv_core::wal::SEGMENT_HEADER_BYTES;
 use raft_kv_launcher::{Process, binary, join_flags, member_flags};
 use std::ffi::{OsStr, OsString};
@@ -35,7 +35,9 @@ const CLOCK_SECONDS_MAX: u64 = 100_000_000;
 
 pub(crate) struct Node {
     pub(crate) id: usize,
-    pub(crate) volume: Volume,
+    volume: Volume,
+    /// The volume of `--wal-dir`, which a third of the nodes have.
+    log_volume: Option<Volume>,
     /// An injected fault allows the node to exit.
     pub(crate) may_exit: bool,
     /// The command line, without the bootstrap or join flags.
@@ -63,12 +65,17 @@ impl Node {
         has_leases: bool,
         random: &mut Random,
     ) -> Result<Self, String> {
-        let volume = Volume::create(dir, &format!("node-{id}"), machine.volumes)?;
+        let volume = Volume::create(dir, &format!("node-{id}"), machine.volumes, DATA_BYTES)?;
+        let create_log = || Volume::create(dir, &format!("log-{id}"), machine.volumes, LOG_BYTES);
+        let log_volume = random.chance(33).then(create_log).transpose()?;
         // With so little memory, a node saves after a few MiB of log. With so small a cache, it
         // then reads nearly every saved value from its file.
         let limited = ["sh", "-c", "ulimit -d 393216 && exec \"$0\" \"$@\""];
         let mut command = Vec::from(limited.map(OsString::from));
         command.extend([binary("raft-kv").into(), "--cache-size=64KiB".into()]);
+        if let Some(log_volume) = &log_volume {
+            command.extend(["--wal-dir".into(), data_dir_on(log_volume).into()]);
+        }
         if has_leases {
             command.extend(["--lease-reads".into(), LEASE_DRIFT_PERCENT.into()]);
         }
@@ -78,6 +85,7 @@ impl Node {
         Ok(Self {
             id,
             volume,
+            log_volume,
             may_exit: false,
             command,
             clocks: machine.has_clocks.then(|| random.fork()),
@@ -103,6 +111,16 @@ impl Node {
         data_dir_on(&self.volume)
     }
 
+    /// The node's one or two volumes.
+    pub(crate) fn volumes(&self) -> Vec<Volume> {
+        Vec::from_iter([&self.volume].into_iter().chain(&self.log_volume).cloned())
+    }
+
+    /// Deletes the log, if it has a volume of its own. The node must not be running.
+    pub(crate) fn wipe_log(&self) {
+        self.log_volume.iter().for_each(|volume| _ = fs::remove_dir_all(data_dir_on(volume)));
+    }
+
     /// The command for the node's next start.
     pub(crate) fn next_command(&mut self) -> Command {
         let clock =
@@ -120,17 +138,24 @@ impl Node {
 
     /// Backs up the data directory. The node must not be running.
     pub(crate) fn back_up(&self) -> Result<(), String> {
-        let _ = fs::remove_dir_all(self.backup_dir());
-        run(Command::new("cp").arg("-r").arg(self.data_dir()).arg(self.backup_dir()))
+        self.volumes().iter().try_for_each(|volume| {
+            let copy = self.backup_of(volume);
+            let _ = fs::remove_dir_all(&copy);
+            run(Command::new("cp").arg("-r").arg(data_dir_on(volume)).arg(copy))
+        })
     }
 
     /// Puts the backup in place of the data directory, which must have been wiped.
     pub(crate) fn restore_backup(&self) -> Result<(), String> {
-        fs::rename(self.backup_dir(), self.data_dir()).map_err(|error| format!("restore: {error}"))
+        self.volumes().iter().try_for_each(|volume| {
+            run(Command::new("mv").arg(self.backup_of(volume)).arg(data_dir_on(volume)))
+        })
     }
 
-    fn backup_dir(&self) -> PathBuf {
-        self.volume.path().join("copy")
+    /// Where the backup of `volume` is. Only the data directory's has room for it.
+    fn backup_of(&self, volume: &Volume) -> PathBuf {
+        let name = volume.path().file_name().expect("a volume has a name");
+        self.volume.path().join(name).with_added_extension("copy")
     }
 
     /// Flips bits in the node's files, sparing the ends of log segments. The node must not be
@@ -139,7 +164,9 @@ impl Node {
     /// Either the identity file or the segments' headers stay intact. If nothing names the owner of
     /// a directory, the node leaves it to an operator (docs/guarantees.md).
     pub(crate) fn corrupt(&self, random: &mut Random) -> Result<(), String> {
-        let listed = fs::read_dir(self.data_dir().join("member")).map_err(|it| it.to_string())?;
+        let member = self.data_dir().join("member");
+        let listed = fs::read_dir(&member).map_err(|error| error.to_string())?;
+        let listed = listed.chain(fs::read_dir(member.join("wal-dir")).into_iter().flatten());
         let mut files: Vec<PathBuf> = listed.flatten().map(|entry| entry.path()).collect();
         files.sort();
         let has_log = files.iter().any(|path| kind_of(path) == "segment");

@@ -8,9 +8,12 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Volume size: several times the log between two snapshots, two snapshots and the preallocated
-/// segments. Volumes are sparse, so only the used part takes space.
-const VOLUME_BYTES: u64 = 1 << 30;
+/// The size of a volume for a data directory. Volumes are sparse, so only the used part takes
+/// space.
+pub(crate) const DATA_BYTES: u64 = 1 << 30;
+
+/// The size of one for `--wal-dir`. It is so small that checkpoints have to come early.
+pub(crate) const LOG_BYTES: u64 = 160 << 20;
 
 /// The file system that backs a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,20 +35,20 @@ pub(crate) struct Volume {
 }
 
 impl Volume {
-    /// Creates and mounts an empty volume named `name` in `dir`.
-    pub(crate) fn create(dir: &Path, name: &str, kind: Kind) -> Result<Self, String> {
+    /// Creates and mounts an empty volume of `bytes`, named `name`, in `dir`.
+    pub(crate) fn create(dir: &Path, name: &str, kind: Kind, bytes: u64) -> Result<Self, String> {
         let (path, image) = (dir.join(name), dir.join(format!("{name}.img")));
         fs::create_dir_all(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         let volume = Self { kind, path, image };
         match kind {
             Kind::Image => {
-                let file = File::create(&volume.image).and_then(|file| file.set_len(VOLUME_BYTES));
+                let file = File::create(&volume.image).and_then(|file| file.set_len(bytes));
                 file.map_err(|error| format!("{}: {error}", volume.image.display()))?;
                 run(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&volume.image))?;
                 volume.power_up()?;
             }
             Kind::Memory => {
-                let size = format!("size={VOLUME_BYTES}");
+                let size = format!("size={bytes}");
                 let mut mount = Command::new("mount");
                 run(mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&volume.path))?;
             }

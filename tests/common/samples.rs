@@ -122,6 +122,7 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
 fn recovery_frames() -> Vec<(String, Frame)> {
     let addresses = |host: &str| vec![format!("{host}:8001")];
     let plan = RestorePlan {
+        needed_bytes: 1 << 30,
         cluster: ClusterId(7),
         members: vec![Member::new(NodeId(1), "db1:8001")],
         bump: 9,
@@ -360,8 +361,10 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("speed question".to_owned(), PeerBody::Speed(SpeedMessage::Question)));
     bodies.push(("speed answer".to_owned(), PeerBody::Speed(speed)));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
-    let space = QuotaMessage::Disk(DiskCapacity { size: 8192, available: 4096 });
+    let space =
+        QuotaMessage::Disk(DiskCapacity { size: 8192, available: 4096, is_exhausted: false });
     bodies.push(("disk space".to_owned(), PeerBody::Quota(space)));
+    bodies.push(("memory report".to_owned(), PeerBody::Quota(QuotaMessage::Memory(8192))));
     bodies.push(("disk refusal".to_owned(), PeerBody::Quota(QuotaMessage::RefusedDisk(8192))));
     bodies.push(("own quota".to_owned(), PeerBody::Quota(QuotaMessage::Quota(Some(8192)))));
     bodies.push(("quota refusal".to_owned(), PeerBody::Quota(QuotaMessage::Refused(8192))));
@@ -867,7 +870,7 @@ fn node_history() -> NodeHistory {
         keys: 7,
         store_bytes: 900,
         used_bytes: 800,
-        quota_bytes: Some(1 << 30),
+        limit: Some((Limit::Disk, 1 << 30)),
     };
     NodeHistory {
         now,
@@ -967,6 +970,7 @@ fn status_report() -> StatusReport {
 
 fn status() -> Status {
     Status {
+        full_disk: Some(raft_kv_core::request::FullDisk::Log),
         node: NodeId(1),
         role: RoleName::Leader,
         term: Term(5),
@@ -987,6 +991,7 @@ fn status() -> Status {
         },
         keys: 17,
         store: StoreStatus {
+            stored_bytes: 900,
             revision: Revision(701),
             compact_revision: Revision(500),
             bytes: 4096,
@@ -1025,7 +1030,7 @@ fn status() -> Status {
         first_cluster: LINEAGE.first_cluster,
         wall_time_lead_seconds: 3,
         waits: Waits {
-            waited_us: [1, 2, 3, 4],
+            waited_us: [1, 2, 3, 4, 5],
             refused_for: Some(Wait::Checkpoint),
             stalled_us: [5, 6, 7, 8, 9, 10],
             stalled_for: Some(Stall::Garbage),

@@ -4,6 +4,7 @@ use crate::harness::{Cluster, Node, WAIT_TIMEOUT, cli_command, skipped, wait_unt
 use crate::load::{Load, block_on, set};
 use raft_kv_client::{Client, ClientError};
 use raft_kv_core::error::Error;
+use raft_kv_launcher::binary;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use std::fs::{self, File};
@@ -11,8 +12,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The active segment and three preallocated ones take 64 MiB.
-const DISK_BYTES: &str = "size=128m";
+/// The size of a small disk in MiB. The log takes 80 of them.
+const DISK_MIB: u64 = 128;
 
 const VALUE_BYTES: usize = 1 << 19;
 
@@ -56,6 +57,107 @@ fn keys_that_fill_the_disk_can_be_deleted_whatever_the_quota_flag_says() {
     }
 }
 
+/// Waits until a put of `key` succeeds.
+fn wait_for_put(cluster: &Cluster, key: &str) {
+    wait_until("a put succeeds", || cluster.cli(["set", key, "value"]).code == 0);
+}
+
+#[test]
+fn full_store_takes_updates_and_frees_half_dead_files_without_any_free_space() {
+    let mut cluster = Cluster::with_size(1, 0);
+    let Some(disk) = SmallDisk::mount_with_size(&cluster.data_dir(1), 256) else { return };
+    cluster.start_node(1);
+    cluster.leader();
+    let count = fill_store(&cluster);
+    // Four fifths of what the log and the reserve leave.
+    assert!(count * VALUE_BYTES > 110 << 20, "only {count} values");
+    block_on(async {
+        let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
+        let value = incompressible();
+        for number in (0..count).step_by(3) {
+            set(&client, &format!("key-{number}"), &value).await.unwrap();
+        }
+    });
+
+    disk.fill();
+    for number in (0..count).step_by(2) {
+        assert_eq!(cluster.cli(["delete", &format!("key-{number}")]).code, 0);
+    }
+    wait_for_put(&cluster, "after the deletes");
+}
+
+#[test]
+fn volume_that_grows_lifts_the_limit() {
+    let mut cluster = Cluster::with_size(1, 0);
+    let Some(disk) = SmallDisk::mount(&cluster.data_dir(1)) else { return };
+    cluster.start_node(1);
+    cluster.leader();
+    fill_store(&cluster);
+    let refused = cluster.cli(["set", "new", "value"]);
+    assert!(refused.stderr.contains("disk limit exceeded"), "{refused:?}");
+    disk.grow();
+    wait_for_put(&cluster, "new");
+}
+
+/// No disk has room for a snapshot beside the data.
+#[test]
+fn member_of_a_full_cluster_can_be_replaced() {
+    let mut cluster = Cluster::prepare();
+    let mount = |id| SmallDisk::mount_with_size(&cluster.data_dir(id), 192);
+    let Some(disks) = (1..=3).map(mount).collect::<Option<Vec<_>>>() else { return };
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.leader();
+    let count = fill_store(&cluster);
+    cluster.kill(3);
+    fs::remove_dir_all(disks[2].path.join("member")).unwrap();
+    cluster.start_node(3);
+    wait_until("node 3 has all keys", || {
+        cluster.report()["nodes"][2]["status"]["keys"].as_u64() >= Some(count as u64)
+    });
+}
+
+#[test]
+fn log_never_fills_a_small_disk_of_its_own_for_good() {
+    let mut cluster = Cluster::with_size(1, 0);
+    let wal_dir = cluster.data_dir(1).with_file_name("log");
+    let Some(_disk) = SmallDisk::mount_with_size(&wal_dir, 96) else { return };
+    cluster.add_flags(["--wal-dir", wal_dir.to_str().unwrap()]);
+    cluster.start_node(1);
+    cluster.leader();
+    let value = incompressible();
+    // The log may be full for a moment, if the puts are faster than a checkpoint.
+    for _ in 0..20 {
+        wait_for_put(&cluster, "small");
+        block_on(async {
+            let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
+            for number in 0..20 {
+                let _ = set(&client, &format!("key-{number}"), &value).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn restore_that_would_leave_no_room_for_writes_changes_nothing() {
+    let mut cluster = Cluster::with_size(1, 0);
+    let dir = cluster.data_dir(1);
+    let Some(_disk) = SmallDisk::mount_with_size(&dir, 160) else { return };
+    cluster.start_node(1);
+    cluster.leader();
+    fill_store(&cluster);
+    let file = dir.with_file_name("backup");
+    let file = file.to_str().unwrap();
+    assert_eq!(cluster.cli(["backup", file]).code, 0);
+    cluster.kill(1);
+
+    let mut restore = Command::new(binary("raft-kv"));
+    restore.args(["restore", file, "--replace", "--id", "1", "--cluster", &cluster.list()]);
+    let output = restore.arg("--data-dir").arg(&dir).output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("MiB to accept writes") && !output.status.success(), "{error}");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+}
+
 #[test]
 fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     let mut cluster = Cluster::with_size(1, 0);
@@ -63,8 +165,8 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     cluster.start_node(1);
     cluster.leader();
     assert_eq!(cluster.cli(["set", "key-0", "value"]).code, 0);
-    // Only a node that has lost most of its reserve runs out of space for so little data.
-    wait_until("the reserve is complete", || disk.spares().len() == 3);
+    // Only a node that has lost most of its spares cannot even log a delete.
+    wait_until("the spares are complete", || disk.spares().len() == 3);
     cluster.kill(1);
     disk.spares()[1..].iter().for_each(|spare| fs::remove_file(spare).unwrap());
     disk.fill();
@@ -150,9 +252,13 @@ struct SmallDisk {
 impl SmallDisk {
     /// Returns `None`, and reports the test as skipped, if this process may not mount.
     fn mount(data_dir: &Path) -> Option<Self> {
+        Self::mount_with_size(data_dir, DISK_MIB)
+    }
+
+    fn mount_with_size(data_dir: &Path, mib: u64) -> Option<Self> {
         fs::create_dir_all(data_dir).unwrap();
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", DISK_BYTES, "raft-kv-test"]).arg(data_dir);
+        mount.args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "raft-kv-test"]).arg(data_dir);
         let is_mounted = mount.output().is_ok_and(|output| output.status.success());
         if !is_mounted {
             skipped("full-disk test: this process may not mount a tmpfs");

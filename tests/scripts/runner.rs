@@ -117,7 +117,8 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let now = cluster.testbed.now;
                 let size = args.named("size")?.unwrap_or(bytes);
                 let available = args.named("disk")?.unwrap_or(size);
-                let disk = DiskCapacity { size, available };
+                let disk =
+                    Some(DiskCapacity { size, available, is_exhausted: args.flag("exhausted") });
                 cluster.replica(id)?.step(now, StorageInput::Capacity(disk).into());
             }
             "supports" => {

@@ -375,7 +375,7 @@ pub(crate) fn space(replica: &Replica) -> String {
     let store = replica.status().store;
     let quota = replica.store().quota().map(|it| format!(", quota {it}")).unwrap_or_default();
     match (replica.refused_for_capacity(), store.capacity_bytes) {
-        (Some(capacity), _) => format!("is too small for a capacity of {capacity}"),
+        (Some((_, capacity)), _) => format!("is too small for a capacity of {capacity}"),
         (None, None) => "has no capacity".to_owned(),
         (None, Some(capacity)) => format!(
             "holds {} bytes, capacity {capacity}{quota}, {} evictions",

@@ -5,13 +5,12 @@ use raft_kv_core::api::{CLUSTER_VERSION_MAX, WatchResponse};
 use raft_kv_core::config::{Limits, ValueLimits};
 use raft_kv_core::id::{Index, NodeId, Ticket};
 use raft_kv_core::raft::Durable;
-use raft_kv_core::replica::storage::{DiskCapacity, DiskSpace, StorageInput, StorageTask, Volume};
+use raft_kv_core::replica::storage::{DiskSpace, StorageInput, StorageTask, Volume};
 use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
 use raft_kv_core::request::Response;
 use raft_kv_core::store::Unlimited;
 use raft_kv_core::store::journal::undo::UndoSettings;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wal::SEGMENT_BYTES;
 use raft_kv_testbed::{config, member};
 use std::time::Duration;
 
@@ -22,9 +21,8 @@ const MEMORY_LIMIT_BYTES: u64 = 171 << 20;
 /// The size of the cache. It is less than the default, so that most values are cold.
 const CACHE_BYTES: u64 = 16 << 20;
 
-/// The size of the disk, and the disk limit that a real node derives from it.
+/// The size of the disk.
 const DISK_BYTES: u64 = 64 << 30;
-const DISK_LIMIT_BYTES: u64 = DISK_BYTES / 4;
 
 /// The default of `--undo-retention`.
 pub(crate) const UNDO_RETENTION: Duration = Duration::from_hours(24);
@@ -89,7 +87,12 @@ impl Node {
         config.limits = scale.limits();
         let disk = Disk::new(&config);
         let incarnation = config.incarnation;
-        let undo = UndoSettings { retention: UNDO_RETENTION, since: Index(0), incarnation };
+        let undo = UndoSettings {
+            retention: UNDO_RETENTION,
+            bytes_max: None,
+            since: Index(0),
+            incarnation,
+        };
 
         let replica = Replica::restore(config, Durable::default(), now);
         let mut replica = replica.expect("the settings are valid");
@@ -98,18 +101,9 @@ impl Node {
             replica.step(now, Input::SupportedVersion(node, CLUSTER_VERSION_MAX));
             replica.step(now, Input::Capacity(node, incarnation, scale.of(MEMORY_LIMIT_BYTES)));
         }
-        let capacity = DiskCapacity { size: DISK_LIMIT_BYTES, available: DISK_LIMIT_BYTES };
-        replica.step(now, StorageInput::Capacity(capacity).into());
         replica.step(now, StorageInput::Undo(undo).into());
         let volume = Volume { total_bytes: DISK_BYTES, free_bytes: DISK_BYTES };
-        let space = DiskSpace {
-            data: volume,
-            log: volume,
-            own_bytes_min: 0,
-            own_bytes_max: 0,
-            retired_bytes: 0,
-            segment_bytes: SEGMENT_BYTES,
-        };
+        let space = DiskSpace::empty(volume);
         replica.step(now, StorageInput::Space(space).into());
         Self { replica, disk }
     }
@@ -138,9 +132,11 @@ impl Node {
         drop((events, dropped));
         assert!(load.is_none() && fetches.is_empty(), "no follower falls behind");
         assert!(cancelled.is_empty(), "no client leaves");
-        let is_report = |task: &StorageTask| matches!(task, StorageTask::ReleaseUndo { .. });
+        let is_free = |task: &StorageTask| {
+            matches!(task, StorageTask::ReleaseUndo { .. } | StorageTask::KeepReserve(_))
+        };
         assert!(
-            storage.iter().all(is_report),
+            storage.iter().all(is_free),
             "checkpoints are committed at once, and nothing is purged"
         );
         let has_results = write.is_some() || !jobs.is_empty();

@@ -163,9 +163,13 @@ impl Raft {
         let (disk, limits) = (&mut self.disk, &self.config.limits);
         // A local snapshot is written together with or after the last entry it includes.
         let is_covered = |log: &Log| log.submitted() >= snapshot_index;
+        // Only a snapshot lets a full disk reuse its log, so the reserve takes the entries that one
+        // is waiting for. A full node accepts no others meanwhile.
+        let awaits_entries = disk.snapshot_changed && !disk.log_replaced && !is_covered(&self.log);
+        let skips_commands = disk.is_full && !awaits_entries;
         let has_work = disk.hard_state_changed
             || !disk.received.is_empty()
-            || self.log.has_unstable(disk.is_full)
+            || self.log.has_unstable(skips_commands)
             || (disk.snapshot_changed && (disk.log_replaced || is_covered(&self.log)));
         if !has_work || disk.in_flight.len() >= limits.writes_max {
             return None;
@@ -173,7 +177,7 @@ impl Raft {
         disk.submitted = disk.submitted.next();
         disk.in_flight.push(disk.submitted, self.now);
         let (first, entries) =
-            self.log.take_unstable(disk.submitted, limits.write_bytes_max, disk.is_full);
+            self.log.take_unstable(disk.submitted, limits.write_bytes_max, skips_commands);
         if disk.log_replaced {
             disk.installing = Some(disk.submitted);
         }

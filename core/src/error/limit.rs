@@ -12,7 +12,8 @@ pub enum Limit {
     Quota,
     /// What the memory of the nodes can hold. A key counts without a value of over 128 bytes.
     Memory,
-    /// What their disks can hold. A key counts with its value, before compression.
+    /// What their disks can hold. A key counts with its value, and the limit rises as that
+    /// compresses.
     Disk,
 }
 

@@ -3,9 +3,10 @@
 use super::state::{ClusterState, Fault};
 use super::{Finding, Level, list_nodes, worst};
 use crate::api::{BackupRecord, Backups};
+use crate::error::Limit;
 use crate::id::{Index, NodeId};
 use crate::request::Wait;
-use crate::request::{StateCheckResult, Status};
+use crate::request::{FullDisk, StateCheckResult, Status};
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::mass_delete::MassDelete;
 use crate::telemetry::node_history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, Latency};
@@ -75,11 +76,30 @@ fn disk(state: &ClusterState) -> Finding {
             problems.push(Level::Fail.because(&title, found, advice));
         }
     }
-    // A snapshot for another node is written to a file first.
-    for Status { node, resources, store, .. } in state.statuses() {
-        if let Some(free) = resources.disk_free_bytes.filter(|free| *free < store.bytes) {
+    for Status { node, resources, store, full_disk, .. } in state.statuses() {
+        if let Some(full_disk) = full_disk {
+            let name = match full_disk {
+                // The finding above has said so already.
+                FullDisk::Data if state.with_fault(Fault::DiskFull).any(|full| full == *node) => {
+                    continue;
+                }
+                FullDisk::Data => "the data directory",
+                FullDisk::Log => "--wal-dir",
+            };
+            let title = format!("Degraded: full disk on node {node}");
+            let found = format!("the disk of {name} has no space left on node {node}");
+            let advice = "free some space, or enlarge it; the node's log names any old copies";
+            problems.push(Level::Fail.because(&title, found, advice));
+        } else if let Some(free) =
+            resources.disk_free_bytes.filter(|free| *free < store.stored_bytes)
+        {
+            // A node keeps its old state until it has all of a leader's snapshot.
             let title = format!("Little disk space on node {node}");
-            let found = format!("node {node} has {} free, less than a snapshot needs", size(free));
+            let found = format!(
+                "node {node} has {} free, less than its data takes, so it has to be emptied if it \
+                 ever needs a snapshot",
+                size(free)
+            );
             problems.push(Level::Warn.because(&title, found, "free some space"));
         }
     }
@@ -260,7 +280,8 @@ fn quota(state: &ClusterState) -> Finding {
         return Finding::ok("no leader has set a quota yet");
     };
     let limit = store.nearest_limit;
-    let found = format!("the store uses {used}, its {limit}");
+    let unit = if limit == Limit::Disk { " before compression" } else { "" };
+    let found = format!("the store uses {used}, its {limit}{unit}");
     let advice = &format!("delete keys, or {}", limit.remedy());
     if store.is_full() {
         let found = format!("{found}, and rejects writes that add to it");
@@ -319,12 +340,15 @@ fn values(state: &ClusterState) -> Finding {
 /// Whether the capacity has recently forced out history.
 fn history(state: &ClusterState) -> Finding {
     let undo = undo_reach(state);
+    let limit = state.reference.store.evicting_limit();
     match state.reference.store.history_cut_to_seconds {
         Some(seconds) => Level::Warn.because(
             "The history is cut short",
-            format!("the capacity has forced out history older than {seconds} s; {undo}"),
-            "give every node more memory or disk space, or paged lists and resumed watches may \
-             fail as compacted",
+            format!("the {limit} has forced out history older than {seconds} s; {undo}"),
+            &format!(
+                "paged lists and resumed watches may fail as compacted, so {}",
+                limit.remedy()
+            ),
         ),
         None => Finding::ok(undo),
     }

@@ -26,6 +26,7 @@ fn healthy(id: u64, size: u64) -> NodeReport {
     let follower =
         |id| FollowerStatus { node: NodeId(id), match_index: Index(9), last_contact_ms: Some(10) };
     let status = Status {
+        full_disk: None,
         node: NodeId(id),
         role: if id == 1 { RoleName::Leader } else { RoleName::Follower },
         term: Term(1),

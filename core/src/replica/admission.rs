@@ -59,7 +59,7 @@ fn validate(state: &State, origin: Origin, request: &Request) -> Result<(), Erro
     let Request::Write { write, .. } = request else { return request.validate(limits) };
     let (valid, bytes_max) = match origin {
         Origin::Client(..) => {
-            (request.validate(limits), write_bytes_max(state.store.memory_limit()))
+            (request.validate(limits), write_bytes_max(state.store.smaller_limit()))
         }
         Origin::Peer { .. } => (write.validate(), REQUEST_BYTES_CEILING),
     };

@@ -3,6 +3,7 @@
 
 use crate::files::{FileId, FileKind};
 use crate::id::{Index, NodeId};
+use crate::raft::Hint;
 use crate::replica::jobs::Job;
 use crate::replica::storage::{
     Consequence, Copies, Donor, Message, RepairMessage, RepairStep, StorageInput,
@@ -26,16 +27,26 @@ impl Replica {
                 self.on_new_files();
             }
             Some(Consequence::Corruption(file)) => self.on_corruption(file),
-            Some(Consequence::Capacity(disk)) => self.quotas.record_own_disk(&self.state, disk),
             Some(Consequence::Undo) => self.start_undo(),
             None => {}
         }
+        if let Some(disk) = self.storage.disk_capacity() {
+            self.quotas.record_own_disk(&self.state, disk);
+        }
+    }
+
+    /// Tells Raft whether the node can take more commands, and the values whether space is short.
+    pub(super) fn update_fullness(&mut self) {
+        let is_full = self.storage.is_full(&self.state);
+        if is_full != self.state.raft.inspect().disk_is_full() {
+            self.hint(Hint::DiskFull(is_full));
+        }
+        self.state.store.values_mut().set_disk_short(self.storage.is_short());
     }
 
     /// Follows up on the files of a checkpoint, or of a state that has been loaded.
     pub(super) fn on_new_files(&mut self) {
-        self.storage.checkpoints.on_new_files(&self.state.store);
-        self.storage.undo.on_new_files();
+        self.storage.on_new_files(&self.state.store);
         if let Some(file) = self.state.store.values().files().corruption() {
             self.on_corruption(file);
         }
@@ -91,9 +102,9 @@ impl Replica {
         self.on_undo_removed(Removal::Gap);
         self.state.store.expire_undo(self.wall_clock);
         self.on_undo_removed(Removal::Expired);
-        if let Some(bytes_max) = self.storage.undo_excess(&self.state) {
+        if let Some((bytes_max, reason)) = self.storage.undo_excess(&self.state) {
             self.state.store.shrink_undo(bytes_max);
-            self.on_undo_removed(Removal::Space);
+            self.on_undo_removed(reason);
         }
     }
 }

@@ -86,8 +86,15 @@ impl Replica {
         }
     }
 
-    /// Tells the leader about this node's disk and quota, if that is due.
+    /// Tells the leader about this node's disk and quota, and all members about its memory, if that
+    /// is due.
     pub(super) fn report_limits(&mut self) {
+        if let Some(report) = self.quotas.poll_memory(&self.state) {
+            let members = self.state.raft.configuration().members.keys().copied();
+            for to in Vec::from_iter(members.filter(|to| *to != self.state.config.id)) {
+                self.send(to, PeerBody::Quota(report));
+            }
+        }
         for report in self.quotas.poll_reports(&self.state).into_iter().flatten() {
             self.send_to_leader(PeerBody::Quota(report));
         }
@@ -113,7 +120,8 @@ impl Replica {
             Some(profile) => self.send_to_leader(PeerBody::Profile(profile)),
             None => {}
         }
-        for (task, write) in self.maintenance.poll(&self.state, &self.versions, &self.quotas) {
+        let tasks = self.maintenance.poll(&self.state, &self.versions, &self.quotas, &self.storage);
+        for (task, write) in tasks {
             if let Ok(id) = self.propose_own(write) {
                 self.maintenance.on_proposed(task, id);
             }

@@ -5,6 +5,7 @@ use crate::api::{Settings, Write};
 use crate::id::{EntryId, Term};
 use crate::replica::quota::Quotas;
 use crate::replica::state::State;
+use crate::replica::storage::Storage;
 use crate::replica::version::Versions;
 use crate::time::Instant;
 use std::time::Duration;
@@ -43,6 +44,7 @@ impl Maintenance {
         state: &State,
         versions: &Versions,
         quotas: &Quotas,
+        storage: &Storage,
     ) -> Vec<(Task, Write)> {
         if !state.is_current_leader() || state.now < self.check_at {
             return Vec::new();
@@ -51,7 +53,7 @@ impl Maintenance {
         let command = |task| match task {
             _ if state.applied < self.proposed[task as usize] => None,
             Task::Settings => next_settings(state, versions.next_cluster_version(state)),
-            Task::Capacity => quotas.capacity_correction(state),
+            Task::Capacity => quotas.capacity_correction(state, storage),
             Task::Quota => quotas.quota_correction(state),
             Task::Compaction => next_compaction(state),
         };

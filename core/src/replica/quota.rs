@@ -3,17 +3,19 @@
 //! Every member holds the whole store, so the leader proposes the smallest of the voters'
 //! capacities. A learner never lowers it, and is refused if its own is smaller.
 //!
-//! That is the limit on memory. The one on the disks follows the smallest disk of a running voter,
-//! and the free space that a quorum has. The store therefore fills up before the disks do, and can
-//! still log deletes. One full disk stops only its own node.
+//! That is the limit on memory. The one on the disks follows the room that a quorum has for the
+//! data, and the smallest disk of a running voter. The store therefore stops growing before the
+//! disks are full. If a quorum is *exhausted* all the same, the leader accepts no puts at all, so
+//! that the remaining space is left for deletes. One full disk stops only its own node.
 //!
 //! The quota is the smallest that any running voter was given. A follower reports its own for as
 //! long as that differs from the store's, so one that reports nothing has the present quota.
 
 use crate::api::Write;
+use crate::error::Limit;
 use crate::id::{Incarnation, NodeId, Term};
 use crate::replica::state::State;
-use crate::replica::storage::DiskCapacity;
+use crate::replica::storage::{DiskCapacity, Storage};
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,9 +28,10 @@ const REPORTS_MAX: usize = 64;
 /// report slightly different amounts of memory.
 const TOLERANCE_DIVISOR: u64 = 16;
 
-/// The limit on the disks may differ from what they allow by this fraction, because every change
-/// takes an entry.
-const DISK_TOLERANCE_DIVISOR: u64 = 32;
+/// Every change of the disk limit takes an entry. So that limit may be off by this fraction of its
+/// distance from the store's size, and by this fraction of itself.
+const DISTANCE_DIVISOR: u64 = 8;
+const DISK_TOLERANCE_DIVISOR: u64 = 256;
 
 /// How often a follower repeats its reports, and for how long the leader uses them.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,8 +47,10 @@ pub enum QuotaMessage {
     Refused(u64),
     /// A follower's own quota in bytes, which is not that of the store.
     Quota(Option<u64>),
-    /// The leader refuses a learner whose disk cannot hold this many bytes, which the keys take.
+    /// The leader refuses a learner whose disk cannot hold this many bytes, which the data takes.
     RefusedDisk(u64),
+    /// What the sender's memory can hold, if that has changed since its start.
+    Memory(u64),
 }
 
 /// What a node knows about the limits of all nodes, including itself. All are in bytes.
@@ -54,8 +59,12 @@ pub(super) struct Quotas {
     reports: BTreeMap<NodeId, Report>,
     /// The term and time of this follower's last reports.
     sent: Option<(Term, Instant)>,
-    refused: Option<u64>,
+    /// If this node's memory has changed, when it has last told the members.
+    memory_sent_at: Option<Instant>,
+    refused: Option<(Limit, u64)>,
     own_quota: Option<u64>,
+    /// Since when this node has led a quorum whose disks are exhausted.
+    exhausted_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +109,9 @@ impl Quotas {
         }
         let new = Report { incarnation, bytes, disk: None, quota: None };
         let report = reports.entry(node).or_insert(new);
+        if node == state.config.id && bytes != report.bytes {
+            self.memory_sent_at = Some(Instant(0));
+        }
         (report.incarnation, report.bytes) = (incarnation, bytes);
     }
 
@@ -109,21 +121,53 @@ impl Quotas {
 
     /// Records what this node's disk can hold.
     pub(super) fn record_own_disk(&mut self, state: &State, disk: DiskCapacity) {
-        if let Some(own) = self.reports.get_mut(&state.config.id) {
-            own.disk = Some((disk, Instant::MAX));
+        let Some(own) = self.reports.get_mut(&state.config.id) else { return };
+        // The leader has to know at once, because every put eats into the reserve.
+        if own.last_disk().is_some_and(|before| before.is_exhausted != disk.is_exhausted) {
+            self.sent = None;
         }
+        own.disk = Some((disk, Instant::MAX));
+        self.check_space(state);
     }
 
-    pub(super) fn refused(&self) -> Option<u64> {
+    pub(super) fn refused(&self) -> Option<(Limit, u64)> {
         self.refused
     }
 
-    /// Whether the disks have pushed the capacity far below the store's size. A put would then
-    /// fail, and its entry would take space that deletes need.
-    pub(super) fn is_short_of_disk(&self, state: &State) -> bool {
-        let mut disks = self.reports.values().filter_map(Report::last_disk);
-        let limit = state.store.disk_limit();
-        state.store.exceeds_disks() && disks.any(|disk| Some(disk.available) <= limit)
+    /// Notes whether this node leads, and lacks a quorum of voters that are up and have free space.
+    pub(super) fn check_space(&mut self, state: &State) {
+        let is_exhausted =
+            |report: &Report| report.current_disk(state.now).is_some_and(|disk| disk.is_exhausted);
+        let lacks_quorum = || {
+            let configuration = state.raft.configuration();
+            let is_up = |voter| voter == state.config.id || state.raft.inspect().is_up(voter);
+            let has_space = |voter| !self.member_report(state, voter).is_some_and(is_exhausted);
+            configuration.has_quorum(is_up)
+                && !configuration.has_quorum(|voter| is_up(voter) && has_space(voter))
+        };
+        let is_out = state.is_leader() && self.reports.values().any(is_exhausted) && lacks_quorum();
+        self.exhausted_at = is_out.then(|| self.exhausted_at.unwrap_or(state.now));
+    }
+
+    /// Whether the leader must accept no put.
+    pub(super) fn is_out_of_space(&self) -> bool {
+        self.exhausted_at.is_some()
+    }
+
+    /// Whether puts should wait instead of being refused, because the nodes may still be deleting
+    /// their undo history and their dead files. That ends before any of them waits for too long.
+    pub(super) fn awaits_space(&self, state: &State) -> bool {
+        let patience = state.config.timing.request_timeout * 2 / 5;
+        self.exhausted_at.is_some_and(|since| state.now - since < patience)
+    }
+
+    /// The message for all members about this node's memory, if one is due. Any of them may become
+    /// the leader, and a hello has told them only what it was when their link began.
+    pub(super) fn poll_memory(&mut self, state: &State) -> Option<QuotaMessage> {
+        let sent_at =
+            self.memory_sent_at.as_mut().filter(|at| state.now - **at >= REPORT_INTERVAL)?;
+        *sent_at = state.now;
+        self.reports.get(&state.config.id).map(|own| QuotaMessage::Memory(own.bytes))
     }
 
     /// The messages for the leader that are due: about this node's disk, and about its quota if
@@ -152,30 +196,45 @@ impl Quotas {
                 if let Some(report) = self.reports.get_mut(&from) {
                     report.disk = Some((disk, state.now + REPORT_VALIDITY));
                 }
+                self.check_space(state);
             }
             QuotaMessage::Quota(bytes) => {
                 if let Some(report) = self.reports.get_mut(&from) {
                     report.quota = Some((bytes, state.now + REPORT_VALIDITY));
                 }
             }
-            QuotaMessage::Refused(capacity) | QuotaMessage::RefusedDisk(capacity) => {
-                // The message may be meant for an earlier start with less memory or disk space.
-                let own = self.reports.get(&state.config.id).and_then(|own| match message {
-                    QuotaMessage::RefusedDisk(_) => own.last_disk().map(|disk| disk.size),
-                    _ => Some(own.bytes),
-                });
-                if state.raft.leader() == Some(from)
-                    && own.is_some_and(|own| is_too_small(own, capacity))
-                {
-                    self.refused = Some(capacity);
+            QuotaMessage::Memory(bytes) => {
+                if let Some(report) = self.reports.get_mut(&from) {
+                    report.bytes = bytes;
                 }
             }
+            QuotaMessage::Refused(bytes) => self.on_refusal(state, from, Limit::Memory, bytes),
+            QuotaMessage::RefusedDisk(bytes) => self.on_refusal(state, from, Limit::Disk, bytes),
+        }
+    }
+
+    fn on_refusal(&mut self, state: &State, from: NodeId, limit: Limit, needed_bytes: u64) {
+        // The message may be meant for an earlier start with less memory or disk space.
+        let own_bytes = self.reports.get(&state.config.id).and_then(|own| match limit {
+            Limit::Disk => own.last_disk().map(|disk| disk.size),
+            Limit::Memory | Limit::Quota => Some(own.bytes),
+        });
+        if state.raft.leader() == Some(from)
+            && own_bytes.is_some_and(|bytes| is_too_small(bytes, needed_bytes))
+        {
+            self.refused = Some((limit, needed_bytes));
         }
     }
 
     /// A leader's answer to `node`, if it is a learner that is too small. The caller then ignores
     /// its message of `term`, so it gets neither data nor a vote.
-    pub(super) fn refusal(&self, state: &State, node: NodeId, term: Term) -> Option<QuotaMessage> {
+    pub(super) fn refusal(
+        &self,
+        state: &State,
+        storage: &Storage,
+        node: NodeId,
+        term: Term,
+    ) -> Option<QuotaMessage> {
         if state.raft.configuration().learners.contains_key(&node)
             && term <= state.raft.term()
             && state.is_current_leader()
@@ -186,9 +245,11 @@ impl Quotas {
                 return Some(QuotaMessage::Refused(capacity));
             }
             // As a voter, it would lower the limit on the disks until the store is full.
-            let used = state.store.disk_limit()?.min(state.store.footprint().used_bytes());
+            let used_bytes = state.store.footprint().used_bytes();
+            let excess_bytes = used_bytes.saturating_sub(state.store.disk_limit()?);
+            let bytes = storage.counted_bytes(state).saturating_sub(excess_bytes);
             let disk = self.reports.get(&node)?.last_disk()?;
-            return is_too_small(disk.size, used).then_some(QuotaMessage::RefusedDisk(used));
+            return is_too_small(disk.size, bytes).then_some(QuotaMessage::RefusedDisk(bytes));
         }
         None
     }
@@ -205,10 +266,9 @@ impl Quotas {
     }
 
     /// The command that a leader should propose, if the store has the wrong limits.
-    pub(super) fn capacity_correction(&self, state: &State) -> Option<Write> {
-        let disk = self.disk_limit(state)?;
-        // The keys are on the disks too.
-        let memory = self.memory_limit(state)?.min(disk);
+    pub(super) fn capacity_correction(&self, state: &State, storage: &Storage) -> Option<Write> {
+        let disk = self.disk_limit(state, storage.counted_bytes(state))?;
+        let memory = self.memory_limit(state)?;
         let is_right =
             state.store.memory_limit() == Some(memory) && state.store.disk_limit() == Some(disk);
         (!is_right).then_some(Write::SetLimits { memory, disk })
@@ -233,20 +293,29 @@ impl Quotas {
         configuration.members.keys().filter_map(limit).min()
     }
 
-    /// What the limit on the disks should be, if this node knows its own disk. A voter that has not
-    /// reported counts as one whose free space allows the present limit.
-    fn disk_limit(&self, state: &State) -> Option<u64> {
+    /// What the limit on the disks should be, if this node knows its own disk, on which the data
+    /// takes `stored_bytes`. A voter that has not reported counts as one that allows the present
+    /// limit.
+    fn disk_limit(&self, state: &State, stored_bytes: u64) -> Option<u64> {
         let own = self.reports.get(&state.config.id)?.last_disk()?;
+        let used_bytes = state.store.footprint().used_bytes();
+        // Whatever is added may not compress at all.
+        let limit_for =
+            |room: u64| room.saturating_add(used_bytes).saturating_sub(stored_bytes).max(room / 16);
         let current = state.store.disk_limit();
-        let assumed = current.unwrap_or(own.available);
+        let assumed = current.unwrap_or(limit_for(own.available));
         let reported = |node| self.member_report(state, node)?.current_disk(state.now);
-        let available = |node| reported(node).map_or(assumed, |disk| disk.available);
+        let available = |node| reported(node).map_or(assumed, |disk| limit_for(disk.available));
         let configuration = state.raft.configuration();
         // A voter that is gone must not keep the limit low once the others have more space.
         let sizes = configuration.all_voters().filter_map(reported).map(|disk| disk.size);
-        let smallest = sizes.min().unwrap_or(assumed);
+        let smallest = sizes.min().map_or(assumed, limit_for);
         let bytes = configuration.quorum_value(available)?.min(smallest);
-        let is_near = |limit: &u64| limit.abs_diff(bytes) <= limit / DISK_TOLERANCE_DIVISOR;
+        let is_near = |limit: &u64| {
+            let distance = limit.abs_diff(used_bytes);
+            limit.abs_diff(bytes)
+                <= (distance / DISTANCE_DIVISOR).max(limit / DISK_TOLERANCE_DIVISOR)
+        };
         current.filter(is_near).or(Some(bytes))
     }
 

@@ -183,7 +183,8 @@ impl Replica {
         let write = Waiting::new(&self.state, origin, command, count_replicas);
         let backpressure = self.storage.backpressure(&self.state);
         self.writes.set_backpressure(backpressure);
-        let load = Load { state: &self.state, pending: &self.pending, backpressure };
+        let awaits_space = self.quotas.awaits_space(&self.state);
+        let load = Load { state: &self.state, pending: &self.pending, backpressure, awaits_space };
         if let Some(write) = self.writes.submit(load, write) {
             self.start_write(write);
         }
@@ -192,11 +193,16 @@ impl Replica {
     /// Starts the writes for which the window has room, and refuses those that have waited too
     /// long.
     pub(super) fn serve_writes(&mut self) {
+        self.quotas.check_space(&self.state);
         let backpressure = self.storage.backpressure(&self.state);
         self.writes.set_backpressure(backpressure);
-        while let Some(write) =
-            self.writes.next(Load { state: &self.state, pending: &self.pending, backpressure })
-        {
+        let awaits_space = self.quotas.awaits_space(&self.state);
+        while let Some(write) = self.writes.next(Load {
+            state: &self.state,
+            pending: &self.pending,
+            backpressure,
+            awaits_space,
+        }) {
             self.start_write(write);
         }
         for (origin, error) in self.writes.expire(&self.state) {
@@ -212,7 +218,7 @@ impl Replica {
                 self.respond(origin, Err(Error::NotLeader { hint }));
             }
             (Some(leader), _) if leader == self.state.config.id => {
-                if self.quotas.is_short_of_disk(&self.state) && command.write.can_put() {
+                if self.quotas.is_out_of_space() && command.write.can_put() {
                     return self.respond(origin, Err(Error::DiskFull));
                 }
                 self.writes.pace(&self.state, slot.lane, &command.write);

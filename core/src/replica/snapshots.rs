@@ -101,12 +101,14 @@ impl Replica {
     /// Takes a snapshot if a checkpoint is due, if the log in memory has grown enough, or if a
     /// follower needs one.
     pub(super) fn maybe_snapshot(&mut self) {
-        let is_checkpoint = self.storage.checkpoints.poll_due(&self.state);
+        self.update_fullness();
+        let is_checkpoint = self.storage.poll_checkpoint(&self.state);
         let limits = &self.state.config.limits;
         let log = self.snapshots.since_latest;
         let has_grown =
             log.entries >= limits.snapshot_log_entries || log.bytes >= limits.snapshot_log_bytes;
-        if (is_checkpoint || has_grown) && !self.state.raft.inspect().disk_is_full() {
+        // On a full disk, only a checkpoint can free anything.
+        if is_checkpoint || (has_grown && !self.state.raft.inspect().disk_is_full()) {
             self.take_snapshot(is_checkpoint);
         }
         // Raft repeats the requests that have to wait for the defragmentation.

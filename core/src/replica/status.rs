@@ -6,7 +6,7 @@ use crate::error::Limit;
 use crate::id::{Index, NodeId};
 use crate::raft::{DiskHealth, NotReady, Progress, Raft, SnapshotMeta};
 use crate::replica::{Availability, Replica};
-use crate::request::{FollowerStatus, Resources, Status, StoreStatus, TxnLimits, Waits};
+use crate::request::{FollowerStatus, FullDisk, Resources, Status, StoreStatus, TxnLimits, Waits};
 use crate::store::Store;
 use crate::store::capacity::write_bytes_max;
 use crate::store::journal::undo::UndoSettings;
@@ -43,6 +43,7 @@ impl Replica {
             keys: self.state.store.len() as u64,
             store: self.store_status(),
             disk: self.disk_health(),
+            full_disk: self.full_disk(),
             resources: Resources::default(),
             configuration: raft.configuration().clone(),
             followers: raft.inspect().followers().map(follower).collect(),
@@ -56,11 +57,16 @@ impl Replica {
             waits: self.waits(),
             txn_limits: TxnLimits {
                 operations_max: self.state.config.limits.txn_ops_max as u64,
-                bytes_max: write_bytes_max(self.state.store.memory_limit())
+                bytes_max: write_bytes_max(self.state.store.smaller_limit())
                     .min(self.state.config.limits.request_bytes_max)
                     as u64,
             },
         }
+    }
+
+    /// The disk of this node that has no space left, if there is one.
+    pub fn full_disk(&self) -> Option<FullDisk> {
+        self.storage.full_disk(&self.state)
     }
 
     /// Raft knows only the writes of the log. A read that hangs makes the disk as useless.
@@ -104,6 +110,7 @@ impl Replica {
             oldest_revision,
             oldest_time,
             undo_bytes: self.storage.undo.bytes(),
+            stored_bytes: self.storage.stored_bytes(&self.state),
             values: self.storage.value_status(&self.state),
         };
         if nearest_limit != Limit::Quota {
@@ -196,9 +203,9 @@ impl Replica {
         self.tracker.is_starting(&self.state)
     }
 
-    /// The cluster's capacity in bytes, if the leader refuses this node because its own is smaller.
-    /// The driver should then stop the node.
-    pub fn refused_for_capacity(&self) -> Option<u64> {
+    /// If the leader refuses this node as too small, the limit that it cannot meet, and how many
+    /// bytes that needs. The driver should then stop the node.
+    pub fn refused_for_capacity(&self) -> Option<(Limit, u64)> {
         self.quotas.refused()
     }
 

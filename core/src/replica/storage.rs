@@ -22,6 +22,7 @@
 mod checkpoints;
 mod clones;
 mod donor;
+mod measurement;
 mod pacing;
 mod protocol;
 mod purge;
@@ -34,18 +35,20 @@ mod waits;
 
 pub use clones::CloneHolder;
 pub(super) use donor::Donor;
-pub use protocol::{Shortage, StorageInput, StorageTask};
+pub use measurement::{DiskCapacity, DiskSpace, Volume};
+pub use protocol::{StorageInput, StorageTask};
 pub use repair_message::RepairMessage;
 pub(super) use repair_message::{Message, Request};
 pub(super) use repairs::{Copies, RepairStep};
-pub use space::{DiskCapacity, DiskSpace, Volume};
+pub use space::{LOG_BYTES, free_bytes_needed};
 pub(super) use waits::{Backpressure, DiskWaits};
 
 use crate::id::Revision;
 use crate::replica::state::State;
-use crate::request::{Stall, ValueStatus};
-use crate::store::journal::StoreFiles;
+use crate::request::{FullDisk, Stall, ValueStatus};
+use crate::store::Store;
 use crate::store::journal::undo::Removal;
+use crate::store::journal::{Compression, StoreFiles};
 use crate::values::CorruptFile;
 use crate::wal::{DiskWrite, LogRetention};
 use checkpoints::Checkpoints;
@@ -70,6 +73,8 @@ pub(super) struct Storage {
     pub(super) stalls: Stalls,
     purge: Purge,
     space: Space,
+    /// That of the store's present files.
+    compression: Compression,
     pacing: Pacing,
     times: DiskTimes,
     /// The latest [`StorageInput::CacheRoom`].
@@ -89,8 +94,6 @@ pub(super) enum Consequence {
     NewFiles(StoreFiles),
     /// A read has failed in this file.
     Corruption(CorruptFile),
-    /// The disk can hold another amount of data than before.
-    Capacity(DiskCapacity),
     /// The store should keep an undo history.
     Undo,
 }
@@ -99,13 +102,16 @@ pub(super) enum Consequence {
 impl Storage {
     pub(super) fn on_input(&mut self, state: &State, input: StorageInput) -> Option<Consequence> {
         match input {
-            StorageInput::Capacity(capacity) => {
-                self.space.set_capacity(capacity);
-                return Some(Consequence::Capacity(capacity));
-            }
+            StorageInput::Capacity(capacity) => self.space.set_stated(capacity),
             StorageInput::Space(space) => {
-                self.space.set_undo_share(state.now, &space, self.undo.bytes());
-                return self.space.on_measured(space).map(Consequence::Capacity);
+                let base_bytes = state.store.base_file_bytes(self.compression);
+                self.space.on_measured(
+                    state,
+                    space,
+                    self.undo.bytes(),
+                    base_bytes,
+                    &mut self.tasks,
+                );
             }
             StorageInput::CacheRoom(bytes) => self.cache_room = Some(bytes),
             StorageInput::OldestRead(number) => self.times.set_oldest_read(state, number),
@@ -120,7 +126,7 @@ impl Storage {
             }
             StorageInput::CheckpointCommitted { files, first_segment } => {
                 self.release_clone(CloneHolder::Checkpoint);
-                self.checkpoints.on_ended(true, &mut self.tasks);
+                self.checkpoints.on_ended(true);
                 // A leader's snapshot may have replaced the store since the commit was ordered.
                 let is_current = files.values().origin() == state.store.values().files().origin();
                 if is_current && !state.raft.inspect().is_loading() {
@@ -128,17 +134,16 @@ impl Storage {
                     return Some(Consequence::NewFiles(files));
                 }
             }
-            StorageInput::CheckpointFailed(shortage) => {
+            StorageInput::CheckpointFailed { is_deleting } => {
                 self.pacing.remove(CloneHolder::Checkpoint);
-                let spares = self.space.spares_to_lend(shortage.missing_bytes, shortage.spares);
-                self.checkpoints.on_failed(state, shortage, spares, &mut self.tasks);
+                self.checkpoints.on_failed(state, is_deleting, &mut self.tasks);
                 if !self.checkpoints.holds_clone() {
                     self.clones.release(CloneHolder::Checkpoint);
                 }
             }
             StorageInput::CheckpointSkipped => {
                 self.release_clone(CloneHolder::Checkpoint);
-                self.checkpoints.on_ended(false, &mut self.tasks);
+                self.checkpoints.on_ended(false);
             }
             StorageInput::CloneProgress { holder, bytes } => self.pacing.on_progress(holder, bytes),
             StorageInput::CloneReleased(holder) => self.release_clone(holder),
@@ -175,6 +180,13 @@ impl Storage {
         }
     }
 
+    /// Records the files that the store has after a checkpoint or a load.
+    pub(super) fn on_new_files(&mut self, store: &Store) {
+        self.checkpoints.on_new_files(store);
+        self.undo.on_new_files();
+        self.compression = store.compression();
+    }
+
     /// Forgets what concerns a store that a leader's snapshot has replaced.
     pub(super) fn on_store_replaced(&mut self) {
         self.checkpoints.on_store_replaced(&mut self.tasks);
@@ -185,8 +197,57 @@ impl Storage {
     }
 }
 
+/// The space on the disk.
+impl Storage {
+    /// How much data the disk can hold, if that is known.
+    pub(super) fn disk_capacity(&self) -> Option<DiskCapacity> {
+        self.space.capacity(self.checkpoints.has_no_room())
+    }
+
+    /// About how many bytes of the files the current data needs.
+    pub(super) fn stored_bytes(&self, state: &State) -> u64 {
+        state.store.stored_bytes(self.compression)
+    }
+
+    /// What the data takes of the [capacity](Storage::disk_capacity).
+    pub(super) fn counted_bytes(&self, state: &State) -> u64 {
+        if self.space.is_measured() {
+            self.stored_bytes(state)
+        } else {
+            state.store.footprint().used_bytes()
+        }
+    }
+
+    pub(super) fn is_short(&self) -> bool {
+        self.space.is_short()
+    }
+
+    pub(super) fn set_log_full(&mut self, is_full: bool) {
+        self.space.set_log_full(is_full);
+    }
+
+    /// Whether the node must take no more commands: its log has no room for them, or its memory has
+    /// none for their values, because they cannot be flushed.
+    pub(super) fn is_full(&self, state: &State) -> bool {
+        // Up to here, the node still takes the deletes that may make room.
+        let dirty_bytes_max = state.config.limits.values.dirty_bytes_max.saturating_mul(3) / 2;
+        self.space.is_log_full()
+            || (self.checkpoints.keeps_failing()
+                && state.store.values().dirty_bytes() > dirty_bytes_max)
+    }
+
+    pub(super) fn full_disk(&self, state: &State) -> Option<FullDisk> {
+        self.space.full_disk(state, self.checkpoints.has_no_room())
+    }
+}
+
 /// The log.
 impl Storage {
+    /// Whether the replica should take a checkpoint now. See [`Checkpoints::poll_due`].
+    pub(super) fn poll_checkpoint(&mut self, state: &State) -> bool {
+        self.checkpoints.poll_due(state, &self.space)
+    }
+
     /// Begins a checkpoint with the write that Raft has just produced. Returns
     /// `false` if the driver is busy with another. It then follows that one.
     pub(super) fn begin_checkpoint(&mut self) -> bool {
@@ -233,7 +294,7 @@ impl Storage {
         let (after, bytes_max) = space::wanted_log(state);
         LogRetention {
             after,
-            bytes_max: bytes_max.min(self.space.retired_bytes_max(state)),
+            bytes_max: bytes_max.min(self.space.retired_bytes_max()),
             first_segment: self.purge.first_clean_segment(),
         }
     }
@@ -260,16 +321,14 @@ impl Storage {
     /// Takes note that the store has given up undo history for this `reason`, if it has. Returns
     /// the last revision of that history.
     pub(super) fn on_undo_removed(&mut self, state: &State, reason: Removal) -> Option<Revision> {
-        let bytes_before = self.undo.bytes();
-        let until = self.undo.on_removed(state, reason, &mut self.tasks)?;
-        self.space.on_released(state.now, bytes_before.saturating_sub(self.undo.bytes()));
-        Some(until)
+        self.undo.on_removed(state, reason, &mut self.tasks)
     }
 
-    /// The most bytes that the undo history may take, if it takes more.
-    pub(super) fn undo_excess(&mut self, state: &State) -> Option<u64> {
+    /// The most bytes that the undo history may take and the reason for that, if it takes more.
+    pub(super) fn undo_excess(&mut self, state: &State) -> Option<(u64, Removal)> {
         self.undo.measure(state);
-        Some(self.space.undo_bytes_max(state)).filter(|bytes_max| self.undo.bytes() > *bytes_max)
+        let (bytes_max, reason) = self.space.undo_bytes_max(state, self.undo.settings()?.bytes_max);
+        (self.undo.bytes() > bytes_max).then_some((bytes_max, reason))
     }
 
     /// Asks for the checkpoint that replaces the corrupt journal file with this `number`.

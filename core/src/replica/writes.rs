@@ -87,6 +87,8 @@ pub(super) struct Load<'a> {
     pub(super) state: &'a State,
     pub(super) pending: &'a Pending,
     pub(super) backpressure: Backpressure,
+    /// Whether the disks of a quorum are exhausted, and may still free some space.
+    pub(super) awaits_space: bool,
 }
 
 /// A write that has yet to be proposed or forwarded.
@@ -263,7 +265,10 @@ impl Writes {
 
     /// Why `write` must not start now, if anything holds it back.
     fn reason_to_wait(&self, load: Load<'_>, write: &Waiting) -> Option<Wait> {
-        let Load { state, pending, backpressure } = load;
+        let Load { state, pending, backpressure, awaits_space } = load;
+        if awaits_space && write.can_put {
+            return Some(Wait::Space);
+        }
         let limits = &state.config.limits;
         let awaits_checkpoint = backpressure.is_on() && self.awaits_checkpoint(load, write);
         let paced_until = self.paced_until.get(&write.slot.lane);

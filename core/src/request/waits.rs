@@ -17,15 +17,18 @@ pub enum Wait {
     /// The put would add to the leader's dirty values or compacted history, which are near their
     /// limit until a checkpoint has ended.
     Checkpoint,
+    /// The disks of a quorum have just run out of space, and are deleting what they can.
+    Space,
 }
 
 impl Wait {
     /// All reasons, in the order of [`Waits::waited_us`].
-    pub const ALL: [Self; 4] = [Self::Window, Self::Congestion, Self::Pace, Self::Checkpoint];
+    pub const ALL: [Self; 5] =
+        [Self::Window, Self::Congestion, Self::Pace, Self::Checkpoint, Self::Space];
 
     /// Its name in JSON and in metrics.
     pub fn code(self) -> &'static str {
-        ["window", "congestion", "pace", "checkpoint"][self as usize]
+        ["window", "congestion", "pace", "checkpoint", "space"][self as usize]
     }
 
     /// What has happened, and what an operator can do about it.
@@ -40,6 +43,7 @@ impl Wait {
                 "give every node more memory or disk space",
             ),
             Self::Checkpoint => ("checkpoints are slower than the puts", "give it a faster disk"),
+            Self::Space => ("the disks are nearly full", "free some space, or enlarge them"),
         }
     }
 }

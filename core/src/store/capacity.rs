@@ -4,11 +4,15 @@
 //! The *disk limit* counts the current keys with their values, the leases and the claims. The
 //! *memory limit* counts the same without the [large values](crate::values).
 //!
+//! Both count lengths before compression, because those are the same on every node. The leader
+//! keeps the disk limit at what the store counts for now, plus what its files may still grow by. So
+//! the store reaches that limit just when its files have used up their room on the disks.
+//!
 //! Once a count reaches its limit, the store is *full* and rejects the writes that would add to it.
 //! That raises no [alarm](crate::api::Alarm), so none has to be disarmed.
 //!
 //! The history gets the part of each limit that is unused, so a delete frees
-//! space at once. The log and the sessions are bounded in proportion to the smaller one.
+//! space at once. The log and the sessions are bounded in proportion to the memory limit.
 
 use crate::api::{Failure, Key, Op, Put};
 use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
@@ -20,6 +24,9 @@ use crate::store::version::Version;
 /// How far a write may take the store beyond its capacity or its quota, in bytes. Any put within
 /// the default limit can cross it, so the store is full, and says so, before it rejects one.
 pub(super) const OVERSHOOT_BYTES_MAX: u64 = 2 << 20;
+
+/// See [`Bound::tolerates`].
+const TOLERATED_GROWTH_MAX: usize = 64;
 
 /// The capacity allows one session for this many bytes, which is about 16 times a session's size.
 const CAPACITY_BYTES_PER_SESSION: u64 = 4 << 10;
@@ -46,14 +53,24 @@ pub(super) struct Bound {
 }
 
 impl Bound {
+    /// Whether a full store accepts an update of a value from `old_length` to `length`, although
+    /// that counts for more.
+    ///
+    /// The length of a Kubernetes lease varies with its timestamp, and its holder exits if a
+    /// renewal fails. The disks need no strict limit, because a leader refuses all puts before they
+    /// are full.
+    fn tolerates(self, old_length: usize, length: usize) -> bool {
+        let growth_max = (old_length / 8).min(TOLERATED_GROWTH_MAX);
+        self.limit == Limit::Disk && length <= old_length + growth_max
+    }
+
     fn exceeded(self) -> Failure {
         Failure::LimitExceeded { limit: self.limit, bytes: self.bytes }
     }
 }
 
 impl Store {
-    /// The replicated limit on memory in bytes, or `None` if no leader has set one. A leader never
-    /// sets it above the [one on the disks](Store::disk_limit).
+    /// The replicated limit on memory in bytes, or `None` if no leader has set one.
     pub fn memory_limit(&self) -> Option<u64> {
         self.capacity.map(|capacity| capacity.memory_bytes)
     }
@@ -61,6 +78,11 @@ impl Store {
     /// The replicated limit on the disks in bytes, or `None` if no leader has set one.
     pub fn disk_limit(&self) -> Option<u64> {
         self.capacity.map(|capacity| capacity.disk_bytes)
+    }
+
+    /// The smaller of those two.
+    pub fn smaller_limit(&self) -> Option<u64> {
+        self.bounds().map(|bound| bound.bytes).min()
     }
 
     /// The limits of the capacity: first the one on memory, then the one on the disks.
@@ -81,17 +103,12 @@ impl Store {
         self.bounds().any(|bound| self.check_space(bound).is_err()) || self.check_quota().is_err()
     }
 
-    /// The most bytes that one write may add, or `None` if `bound` rejects every put.
+    /// The most bytes that one write may add, or `None` if the store is far beyond `bound`.
     fn room(&self, bound: Bound) -> Option<u64> {
         bound
             .bytes
             .saturating_add(OVERSHOOT_BYTES_MAX)
             .checked_sub(self.footprint().used_of(bound.limit))
-    }
-
-    /// Whether the store is so far beyond the limit for its disks that it rejects every put.
-    pub(crate) fn exceeds_disks(&self) -> bool {
-        self.bounds().last().is_some_and(|bound| self.room(bound).is_none())
     }
 
     /// Fails if the store has reached `bound`.
@@ -113,8 +130,7 @@ impl Store {
     }
 
     /// Fails if the store is full and a put adds a key or lengthens a value. Also fails if the
-    /// operations have a put or a new claim, and would leave the store far beyond a limit. A store
-    /// whose limit has shrunk thus keeps its remaining disk space for deletes.
+    /// operations add anything, and would leave the store far beyond a limit.
     pub(super) fn check_space_for(&self, operations: &[Op]) -> Result<(), Failure> {
         self.bounds().try_for_each(|bound| self.check_bound_for(bound, operations))
     }
@@ -140,11 +156,14 @@ impl Store {
             total += match op {
                 Op::Put(put) => {
                     let old = self.mvcc.get(&put.key).map(Version::value_bytes);
-                    let old = old.map_or(0, |old| key_bytes(bound.limit, put.key.len(), old));
-                    if size(put) > old {
-                        self.check_space(bound)?;
+                    let old_size = old.map_or(0, |old| key_bytes(bound.limit, put.key.len(), old));
+                    let length = put.value.as_ref().map_or(0, |value| value.len());
+                    if size(put) <= old_size || old.is_some_and(|old| bound.tolerates(old, length))
+                    {
+                        continue;
                     }
-                    size(put).saturating_sub(old)
+                    self.check_space(bound)?;
+                    size(put) - old_size
                 }
                 Op::Claim { key, .. } if self.claims.get(&Key::new(key)).is_none() => most(op),
                 _ => continue,

@@ -54,10 +54,15 @@ impl Store {
 
     /// How many bytes of history `bound` leaves room for.
     fn history_room(&self, bound: Bound) -> u64 {
-        bound
-            .bytes
-            .saturating_sub(self.footprint().used_of(bound.limit))
-            .max(bound.bytes / HISTORY_DIVISOR)
+        let used_bytes = self.footprint().used_of(bound.limit);
+        let mut least_bytes = bound.bytes / HISTORY_DIVISOR;
+        if bound.limit == Limit::Disk {
+            // The limit falls below the keys when another program takes the space. Whatever is
+            // deleted then has to leave the disks, instead of staying in the history.
+            let excess_bytes = used_bytes.saturating_sub(bound.bytes);
+            least_bytes = least_bytes.saturating_sub(excess_bytes).max(least_bytes / 16);
+        }
+        bound.bytes.saturating_sub(used_bytes).max(least_bytes)
     }
 
     /// For each limit of the capacity: how many bytes of history `txn` can displace, and how many

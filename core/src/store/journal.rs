@@ -39,6 +39,7 @@ mod files;
 mod format;
 mod load;
 mod read;
+mod size;
 mod tables;
 pub mod undo;
 
@@ -46,3 +47,4 @@ pub(super) use files::Journal;
 pub use files::StoreFiles;
 pub(crate) use load::{LoadError, Manifest};
 pub(super) use read::Reader;
+pub use size::Compression;

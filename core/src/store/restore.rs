@@ -152,7 +152,7 @@ impl Import {
         let position = self.next.max(Position::start_of(mod_revision));
         self.next = position.next();
         let key = Key::new(&key);
-        let value = value.map(Into::into);
+        let value = value.map(|bytes| self.store.values.intern(bytes.into()));
         let lease = lease.unwrap_or(LeaseId::NONE);
         let stamp = Stamp::default();
         let new =

@@ -6,6 +6,7 @@
 use crate::api::{Alarm, Backups, Key, Name, Settings, Stamp};
 use crate::binary;
 use crate::checksum::crc32;
+use crate::files::Directory;
 use crate::id::{ClaimId, ClientId, Incarnation, Index, LeaseId, Revision};
 use crate::store::auth::Auth;
 use crate::store::lease::{Lease, LeaseClock, Leases};
@@ -14,7 +15,7 @@ use crate::store::session::{CachedResponse, Sessions};
 use crate::store::version::{Position, Version};
 use crate::store::{Capacity, Purge, Store};
 use crate::time::{ClusterTime, UnixTime};
-use crate::values::{CorruptFile, ValueReader, Values};
+use crate::values::{self, CorruptFile, ValueId, ValueReader, Values};
 use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Serialize, Serializer};
 use std::hash::{Hash, Hasher};
@@ -103,6 +104,17 @@ impl Part {
         reader: &mut ValueReader,
     ) -> Result<(), CorruptFile> {
         self.versions_mut().try_for_each(|version| version.inline_value(values, reader))
+    }
+
+    /// Moves the large values of the part to `values`, and leaves handles in their place. Returns
+    /// `false` if it has a handle already, which means nothing outside its node.
+    pub(crate) fn intern_values(&mut self, values: &mut Values) -> bool {
+        self.versions_mut().all(|version| {
+            let is_valid = version.handle().is_none();
+            let value = &mut Arc::make_mut(version).value;
+            *value = value.take().map(|value| values.intern(value));
+            is_valid
+        })
     }
 
     fn versions(&self) -> impl Iterator<Item = &Version> {
@@ -342,23 +354,11 @@ impl Store {
     }
 
     /// Replays a change. Returns `false` if it is invalid; the store must then be discarded.
-    pub(super) fn restore_change(&mut self, mut new: Arc<Version>, time: ClusterTime) -> bool {
-        if !self.restore_value(&mut new) {
-            return false;
-        }
+    pub(super) fn restore_change(&mut self, new: Arc<Version>, time: ClusterTime) -> bool {
         let lease = new.lease;
         let Ok((key, replaced)) = self.mvcc.restore_change(new, time) else { return false };
         self.leases.move_key(&key, replaced.map_or(LeaseId::NONE, |old| old.lease), lease);
         true
-    }
-
-    /// Interns the value of a version from a snapshot. Returns `false` if it has a handle, which
-    /// means nothing outside its node.
-    fn restore_value(&mut self, version: &mut Arc<Version>) -> bool {
-        let is_valid = version.handle().is_none();
-        let value = &mut Arc::make_mut(version).value;
-        *value = value.take().map(|value| self.values.intern(value));
-        is_valid
     }
 
     fn parts(&self) -> impl Iterator<Item = Part> {
@@ -386,6 +386,8 @@ impl Hash for Store {
 pub(crate) struct Builder {
     store: Store,
     last: Cursor,
+    /// If the parts have handles in place of their large values, a number above all of those.
+    handles_until: Option<ValueId>,
 }
 
 impl Builder {
@@ -400,11 +402,33 @@ impl Builder {
         is_valid.then_some(Self {
             store: Store { mvcc, values, leases, sessions, settings, ..Store::default() },
             last: Cursor::Start,
+            handles_until: None,
         })
     }
 
+    /// Lets the parts have handles. [`Builder::open_value_files`] must follow the last one.
+    pub(crate) fn expect_handles(&mut self) {
+        self.handles_until = Some(0);
+    }
+
+    /// Opens the files that have the values of those handles. Returns `false` if they cannot.
+    pub(crate) fn open_value_files(
+        &mut self,
+        manifest: &values::Manifest,
+        directory: &dyn Directory,
+    ) -> bool {
+        let values = &mut self.store.values;
+        self.handles_until.is_some_and(|until| values.open_received(manifest, until, directory))
+    }
+
     /// Adds the next part. Returns `false` if it is invalid or out of order.
-    pub(crate) fn push(&mut self, part: Part) -> bool {
+    pub(crate) fn push(&mut self, mut part: Part) -> bool {
+        if let Some(until) = &mut self.handles_until {
+            let handles = part.versions().filter_map(Version::handle);
+            *until = handles.map(|handle| handle.id.saturating_add(1)).fold(*until, ValueId::max);
+        } else if !part.intern_values(&mut self.store.values) {
+            return false;
+        }
         let cursor = match &part {
             Part::Capacity(_) => Cursor::Capacity,
             Part::Quota(_) => Cursor::Quota,
@@ -486,9 +510,9 @@ impl Builder {
         has_stamp && stamps.is_empty() && self.push(part)
     }
 
-    fn push_base(&mut self, mut version: Arc<Version>) -> bool {
+    fn push_base(&mut self, version: Arc<Version>) -> bool {
         self.store.leases.move_key(&version.key, LeaseId::NONE, version.lease);
-        self.store.restore_value(&mut version) && self.store.mvcc.restore_base(version)
+        self.store.mvcc.restore_base(version)
     }
 
     /// Whether the parts so far [precede the keys](Cursor::precedes_keys).

@@ -385,10 +385,24 @@ fn no_transaction_leaves_the_store_far_beyond_its_capacity() {
     fixture.txn(ops(&puts[..2])).unwrap();
     fixture.txn(ops(&puts[..2])).unwrap();
     fixture.write(Write::SetLimits { memory: capacity, disk: 1 }).unwrap();
-    for op in [touch("a"), Op::Claim { key: "a".into(), id: ClaimId(1) }] {
-        assert_eq!(fixture.txn(op), Err(disk_limit_exceeded(1)));
-    }
+    let claim = Op::Claim { key: "a".into(), id: ClaimId(1) };
+    assert_eq!(fixture.txn(claim), Err(disk_limit_exceeded(1)));
     fixture.txn(delete(all())).unwrap();
+}
+
+/// Kubernetes' controllers exit if they cannot renew their leases, whose length varies a little.
+#[test]
+fn store_far_beyond_its_disk_limit_accepts_updates_that_hardly_grow() {
+    let mut fixture = Fixture::default();
+    fixture.txn(put("lease", &"x".repeat(500))).unwrap();
+    ["a", "b", "c"]
+        .into_iter()
+        .for_each(|key| _ = fixture.txn(put(key, &"x".repeat(1 << 20))).unwrap());
+    fixture.write(Write::SetLimits { memory: 1 << 30, disk: 1 }).unwrap();
+    fixture.txn(touch("a")).unwrap();
+    fixture.txn(put("lease", &"x".repeat(560))).unwrap();
+    assert_eq!(fixture.txn(put("lease", &"x".repeat(700))), Err(disk_limit_exceeded(1)));
+    assert_eq!(fixture.txn(put("new", "")), Err(disk_limit_exceeded(1)));
 }
 
 #[test]

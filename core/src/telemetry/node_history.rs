@@ -2,6 +2,7 @@
 //!
 //! The history continues across restarts. It contains no keys or values.
 
+use crate::error::Limit;
 use crate::id::{Index, NodeId, Term};
 use crate::raft::{DiskHealth, Event, NotReady};
 use crate::request::Status;
@@ -193,10 +194,10 @@ pub struct Sample {
     pub keys: u64,
     /// The size of the store, with its history of keys.
     pub store_bytes: u64,
-    /// The part of `store_bytes` that counts against the quota.
+    /// What counts against the store's nearest limit.
     pub used_bytes: u64,
-    /// The store's quota, if it has one.
-    pub quota_bytes: Option<u64>,
+    /// That limit with its size in bytes, once a leader has set one.
+    pub limit: Option<(Limit, u64)>,
 }
 
 /// A summary of measured durations. Percentiles are rounded up by at most an eighth.
@@ -230,7 +231,7 @@ impl Alarm {
     /// Whether the alarm is raised on a node with this status.
     pub fn is_raised(self, status: &Status) -> bool {
         match self {
-            Self::DiskFull => status.disk == DiskHealth::Full,
+            Self::DiskFull => status.disk == DiskHealth::Full || status.full_disk.is_some(),
             Self::DiskHung => status.disk == DiskHealth::Hung,
             Self::Quota => status.store.is_full(),
             Self::Diverged => status.not_ready.contains(&NotReady::Diverged),

@@ -5,6 +5,7 @@
 //!
 //! - at most a quarter of it is needed, and waiting would not shrink that much further;
 //! - more than half of it is dead, and the same is true of all files together;
+//! - the disk is short, and a sixteenth of it is dead;
 //! - it is one of many small files in a row, which are then merged;
 //! - it has a dead value from before a purge; or
 //! - it is a corrupt file whose lost values all have copies.
@@ -27,6 +28,9 @@ const SMALL_DIVISOR: u64 = 16;
 /// Small files are merged once there are this many in a row.
 const MERGED_FILES_MIN: usize = 8;
 
+/// On a short disk, a file is rewritten once this fraction of it is dead.
+const SHORT_DIVISOR: u64 = 16;
+
 /// What a checkpoint may and must collect.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Collection {
@@ -34,7 +38,7 @@ pub(crate) struct Collection {
     pub(crate) purge: Revision,
     /// How many bytes the rewrites must gain to pay for finding the needed values.
     pub(crate) search_bytes: u64,
-    /// For how many bytes of rewritten values the disk has room.
+    /// For how many bytes of new files the disk has room.
     pub(crate) room_bytes: u64,
     /// How many bytes one checkpoint should rewrite at most.
     pub(crate) usual_bytes: u64,
@@ -47,18 +51,41 @@ pub(super) struct Rewrite {
     pub(super) files: Range<usize>,
     /// An upper bound on the needed values.
     needed_bytes: u64,
+    /// About what they take in the files.
+    stored_bytes: u64,
     /// What the rewrite gains, in bytes: the dead values, and an allowance for each file less.
     pub(super) gained_bytes: u64,
     is_urgent: bool,
 }
 
+/// Whether a short disk would have a file rewritten of which `needed_bytes` are needed.
+fn is_worth_rewriting_if_short(usage: &Usage, needed_bytes: u64) -> bool {
+    usage.total_bytes.saturating_sub(needed_bytes) > usage.total_bytes / SHORT_DIVISOR
+}
+
+/// At most how many bytes rewrites would gain on a short disk.
+///
+/// The counts do not tell how many of a file's deaths the horizon has passed, unless it has passed
+/// all or half of them. A short disk cannot wait for that, so its checkpoint counts the needed
+/// values themselves, if this is above zero.
+pub(super) fn gain_max_if_short(set: &FileSet) -> u64 {
+    let usages = set.list().iter().map(|file| file.usage);
+    let worth_it = usages.filter(|usage| {
+        usage.has_death_until(set.horizon())
+            && is_worth_rewriting_if_short(usage, usage.current_bytes)
+    });
+    worth_it.map(|usage| usage.total_bytes - usage.current_bytes).sum()
+}
+
 /// All rewrites that are due: the urgent ones first, and among those alike, the cheapest. A new
-/// file takes values of up to `file_bytes`.
+/// file takes values of up to `file_bytes`. On a short disk, `counted_bytes` has the needed values
+/// of each file.
 pub(super) fn rewrites(
     set: &FileSet,
     repairs: &Repairs,
     collection: Collection,
     file_bytes: u64,
+    counted_bytes: Option<&[u64]>,
 ) -> Vec<Rewrite> {
     let horizon = set.horizon();
     let needed_bytes = |file: &ValueFile| file.usage.needed_bytes(horizon);
@@ -74,32 +101,50 @@ pub(super) fn rewrites(
         let needs_purge =
             collection.purge <= horizon && file.usage.has_death_until(collection.purge);
         let is_urgent = is_corrupt || needs_purge;
-        if !(is_urgent || is_merged[index] || is_sparse(&file.usage, horizon, is_mostly_dead)) {
+        let counted = counted_bytes.map(|counted| counted[index]);
+        let is_due = is_merged[index]
+            || is_sparse(&file.usage, horizon, is_mostly_dead)
+            || counted.is_some_and(|bytes| is_worth_rewriting_if_short(&file.usage, bytes));
+        if !is_urgent && !is_due {
             continue;
         }
-        let needed_bytes = needed_bytes(file);
+        let needed_bytes = counted.unwrap_or_else(|| needed_bytes(file));
+        let stored_bytes = file.stored_bytes(needed_bytes);
         let gained_bytes = file.usage.total_bytes.saturating_sub(needed_bytes);
         match rewrites.last_mut() {
             Some(run)
-                if run.files.end == index && run.needed_bytes + needed_bytes <= file_bytes =>
+                if run.files.end == index
+                    && run.needed_bytes + needed_bytes <= file_bytes
+                    && run.stored_bytes + stored_bytes <= collection.room_bytes =>
             {
                 run.files.end += 1;
                 run.needed_bytes += needed_bytes;
+                run.stored_bytes += stored_bytes;
                 run.gained_bytes += gained_bytes + file_bytes / SMALL_DIVISOR;
                 run.is_urgent |= is_urgent;
             }
             _ => {
                 let files = index..index + 1;
-                rewrites.push(Rewrite { files, needed_bytes, gained_bytes, is_urgent });
+                rewrites.push(Rewrite {
+                    files,
+                    needed_bytes,
+                    stored_bytes,
+                    gained_bytes,
+                    is_urgent,
+                });
             }
         }
     }
 
     let gained_bytes: u64 = rewrites.iter().map(|rewrite| rewrite.gained_bytes).sum();
-    if gained_bytes < collection.search_bytes {
+    if gained_bytes < collection.search_bytes && counted_bytes.is_none() {
         rewrites.retain(|rewrite| rewrite.is_urgent);
     }
-    rewrites.sort_by_key(|rewrite| (!rewrite.is_urgent, rewrite.needed_bytes));
+    let cost = |rewrite: &Rewrite| match counted_bytes {
+        Some(_) => rewrite.needed_bytes.saturating_mul(SHORT_DIVISOR) / rewrite.gained_bytes.max(1),
+        None => rewrite.needed_bytes,
+    };
+    rewrites.sort_by_key(|rewrite| (!rewrite.is_urgent, cost(rewrite)));
     rewrites
 }
 
@@ -140,14 +185,20 @@ fn merged_files(set: &FileSet, small_bytes_max: u64) -> Vec<bool> {
 /// Keeps as many of the first `rewrites` as one checkpoint should do. Returns whether it leaves
 /// some to the next checkpoint, which is of no use if the disk has room for none.
 pub(super) fn limit(rewrites: &mut Vec<Rewrite>, collection: Collection) -> bool {
-    let mut bytes = 0;
-    let fitting = rewrites.iter().take_while(|rewrite| {
-        bytes += rewrite.needed_bytes;
+    let mut needed_bytes = 0;
+    let mut stored_bytes = 0;
+    let count = rewrites.len();
+    // A rewrite for which the disk has no room holds up no smaller one.
+    rewrites.retain(|rewrite| {
         // The first one may exceed the usual bytes, because it could otherwise never happen.
-        bytes <= collection.usual_bytes.max(rewrite.needed_bytes).min(collection.room_bytes)
+        let usual_bytes = collection.usual_bytes.max(rewrite.needed_bytes);
+        let fits = needed_bytes + rewrite.needed_bytes <= usual_bytes
+            && stored_bytes + rewrite.stored_bytes <= collection.room_bytes;
+        if fits {
+            needed_bytes += rewrite.needed_bytes;
+            stored_bytes += rewrite.stored_bytes;
+        }
+        fits
     });
-    let count = fitting.count();
-    let is_postponed = (1..rewrites.len()).contains(&count);
-    rewrites.truncate(count);
-    is_postponed
+    (1..count).contains(&rewrites.len())
 }

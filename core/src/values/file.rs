@@ -130,6 +130,12 @@ impl ValueFile {
         !self.pages.is_empty()
     }
 
+    /// About how many bytes of the file its values of this total length take.
+    pub(super) fn stored_bytes(&self, value_bytes: u64) -> u64 {
+        let product = u128::from(value_bytes) * u128::from(self.file.entry.length);
+        (product / u128::from(self.usage.total_bytes.max(1))).try_into().unwrap_or(u64::MAX)
+    }
+
     pub(super) fn corruption(&self) -> CorruptFile {
         CorruptFile { file: self.number() }
     }

@@ -49,9 +49,21 @@ impl FileSet {
         self.files.iter().map(|file| file.file.entry.length).sum()
     }
 
+    /// The length of the longest file in bytes.
+    pub(crate) fn longest_file_bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.file.entry.length).max().unwrap_or(0)
+    }
+
     /// The total length of the values in the files before compression, including dead ones.
     pub fn value_bytes(&self) -> u64 {
         self.files.iter().map(|file| file.usage.total_bytes).sum()
+    }
+
+    /// What the values that have not died take in the files, and their length before compression.
+    pub(crate) fn current_bytes(&self) -> (u64, u64) {
+        let stored = |file: &ValueFile| file.stored_bytes(file.usage.current_bytes);
+        let lengths = self.files.iter().map(|file| file.usage.current_bytes);
+        (self.files.iter().map(stored).sum(), lengths.sum())
     }
 
     /// The files that could not be opened.
@@ -141,11 +153,7 @@ impl FileSet {
 
     /// About how many bytes of its file the value of `handle` takes.
     pub(crate) fn stored_bytes(&self, handle: Handle) -> u64 {
-        let share = |file: &ValueFile| {
-            u64::from(handle.length).saturating_mul(file.file.entry.length)
-                / file.usage.total_bytes.max(1)
-        };
-        self.file_of(handle).map_or(0, share)
+        self.file_of(handle).map_or(0, |file| file.stored_bytes(handle.length.into()))
     }
 
     /// The index in [`FileSet::list`] of the file in which the value of `handle` belongs.

@@ -9,16 +9,22 @@
 //! state as a *local* snapshot. That has only the store's settings, and in its second part the
 //! *manifest*, which lists the [journal](crate::store::journal) and the [value
 //! files](crate::values).
+//!
+//! A node stores a whole snapshot as a *received* one. That has the same parts with handles in
+//! place of the large values, and then the list of their files.
 
 mod decoder;
 mod encoder;
 mod format_check;
+mod receiver;
 
 pub use decoder::Decoder;
 pub use encoder::Encoder;
 pub use format_check::FormatCheck;
+pub use receiver::Receiver;
 
 use crate::binary;
+use crate::config::REQUEST_BYTES_CEILING;
 use crate::files::FileId;
 use crate::raft::SnapshotMeta;
 use crate::store::Store;
@@ -30,11 +36,16 @@ use std::fmt;
 const MAGIC: &[u8; 7] = b"RAFTKVS";
 const VERSION: u8 = 6;
 const LOCAL_VERSION: u8 = 8;
+const RECEIVED_VERSION: u8 = 9;
 const HEADER_BYTES: usize = MAGIC.len() + 1;
 
 /// A zero length, which terminates the sequence of parts.
 const NO_MORE_PARTS: [u8; LENGTH_BYTES] = [0; LENGTH_BYTES];
 const LENGTH_BYTES: usize = 4;
+
+/// The maximum size of a part, which can hold two versions of a key. Without it, one flipped bit in
+/// a length could make the decoder buffer the rest of the input.
+const PART_BYTES_MAX: usize = 2 * REQUEST_BYTES_CEILING + (1 << 20);
 
 /// The first part. Each later one is a [`Part`](crate::store::state::Part) of the store.
 #[derive(Serialize, Deserialize)]

@@ -33,7 +33,7 @@ resources:
     memory: 2Gi
 
 storage:
-  # At least four times the data and its history. Kubernetes does not let these two change.
+  # About 2.5 times the data and its history. Kubernetes does not let these two change.
   size: 10Gi
   className: ""
 

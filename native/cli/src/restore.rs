@@ -17,8 +17,10 @@ use raft_kv_core::bytes::Bytes;
 use raft_kv_core::health::list_nodes;
 use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId};
 use raft_kv_core::raft::Member;
+use raft_kv_core::replica::storage::free_bytes_needed;
 use raft_kv_core::request::Status;
 use raft_kv_core::telemetry::bundle::Diagnostics;
+use raft_kv_core::wal::{Snapshot, snapshot};
 use raft_kv_core::wire::{RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep};
 use raft_kv_net::address::Address;
 use serde_json::json;
@@ -89,6 +91,8 @@ struct Restore<'a> {
     progress: Progress,
     backup: Backup,
     checksum: Checksum,
+    /// See [`RestorePlan::needed_bytes`].
+    needed_bytes: u64,
     bump: u64,
     /// The plan that the nodes have accepted, once they have.
     accepted: Option<RestorePlan>,
@@ -158,6 +162,8 @@ pub(super) async fn run(
     let revision = trial.map(|cluster| cluster.snapshot.store.revision()).ok_or_else(|| {
         CliError::usage("the revision cannot be raised that far; give a smaller --bump-revision")
     })?;
+    let Snapshot { meta, store } = &backup.snapshot;
+    let needed_bytes = snapshot::length(meta, store) + free_bytes_needed(store, 0);
     let mut restore = Restore {
         args: &args,
         addresses,
@@ -166,6 +172,7 @@ pub(super) async fn run(
         progress,
         backup,
         checksum,
+        needed_bytes,
         bump,
         accepted: None,
         uploaded: BTreeMap::new(),
@@ -326,6 +333,7 @@ impl<'a> Restore<'a> {
             source: self.backup.cluster,
             source_members: source_members.map(|member| member.address.clone()).collect(),
             abandoned: self.args.without.iter().map(|address| address.0.clone()).collect(),
+            needed_bytes: self.needed_bytes,
         })
     }
 

@@ -114,10 +114,16 @@ fn undo_reach(store: &StoreStatus) -> String {
     format!("{revision} ({} h {} min ago)", minutes / 60, minutes % 60)
 }
 
+/// How much of its nearest limit the store uses, and which limit that is.
+fn limit_use(store: &StoreStatus) -> Option<String> {
+    Some(format!("{} ({})", store.quota_use()?, store.nearest_limit))
+}
+
 /// Prints the table of `--verbose`.
 fn print_table(survey: &Survey) -> io::Result<()> {
     let header = [
-        "NODE", "ADDRESS", "VERSION", "TERM", "LAG", "CONTACT", "KEYS", "SIZE", "QUOTA", "UNDO TO",
+        "NODE", "ADDRESS", "VERSION", "TERM", "LAG", "CONTACT", "KEYS", "SIZE", "LIMIT", "UNDO",
+        "UNDO TO",
     ];
     let mut rows = vec![header.map(str::to_owned)];
     for node in &survey.nodes {
@@ -133,7 +139,8 @@ fn print_table(survey: &Survey) -> io::Result<()> {
             contact.map(|ms| format!("{ms} ms ago")),
             status.map(|status| status.keys.to_string()),
             status.map(|status| size(status.store.bytes)),
-            status.and_then(|status| status.store.quota_use()),
+            status.and_then(|status| limit_use(&status.store)),
+            status.map(|status| size(status.store.undo_bytes)),
             status.map(|status| undo_reach(&status.store)),
         ];
         rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));

@@ -45,7 +45,7 @@ use loader::Loader;
 use observers::{Observers, PendingReport};
 use quota_log::QuotaLog;
 use raft_kv_core::api::{AuthInfo, KeyChange, Secret, WatchRequest};
-use raft_kv_core::error::{ConfChangeError, Error};
+use raft_kv_core::error::{ConfChangeError, Error, Limit};
 use raft_kv_core::id::{Incarnation, Revision, Ticket};
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::{Configuration, Event, Member};
@@ -192,8 +192,9 @@ impl Driver {
         let Settings { identity, options, .. } = &*self.shared.settings;
         let dir = &self.writer.dir;
         let log_end = self.replica.raft().log().last_index();
-        let settings = undo::settings(dir, identity, log_end, options.undo_retention)
-            .map_err(|error| disk_error("record the undo retention in", dir.path(), &error))?;
+        let settings =
+            undo::settings(dir, identity, log_end, options.undo_retention, options.undo_bytes)
+                .map_err(|error| disk_error("record the undo retention in", dir.path(), &error))?;
         if let Some(state) = state {
             state.undo = settings;
         }
@@ -238,6 +239,7 @@ impl Driver {
                 let Shared { settings, budget, .. } = &self.shared;
                 let status = self.replica.store_status();
                 self.quota_log.update(status, settings, budget);
+                self.quota_log.update_disk(self.replica.full_disk(), settings);
                 self.values.log(status.values, self.replica.last_corruption());
             }
             self.stop_if_a_lost_value_blocks();
@@ -517,16 +519,16 @@ impl Driver {
 
     /// Stops the node if the leader has refused it for the cluster's capacity.
     fn stop_if_too_small(&self) {
-        if let Some(capacity) = self.replica.refused_for_capacity() {
+        if let Some((limit, needed)) = self.replica.refused_for_capacity() {
             let Settings { capacity_bytes: own, disk_bytes, .. } = *self.shared.settings;
-            let reason = if disk_bytes < capacity {
+            let reason = if limit == Limit::Disk {
                 format!(
-                    "its disk can hold {disk_bytes} bytes, and the cluster needs {capacity}; give \
-                     it a disk of four times that size"
+                    "its disk can hold {disk_bytes} bytes, and the cluster needs {needed}; give it \
+                     a disk like those of the other members"
                 )
             } else {
                 format!(
-                    "its capacity is {own} bytes, and the cluster's is {capacity}; give it more \
+                    "its capacity is {own} bytes, and the cluster's is {needed}; give it more \
                      memory, or first restart a voter with as little"
                 )
             };

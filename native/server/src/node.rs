@@ -34,7 +34,7 @@ use crate::storage::files::node_history::Recorder;
 use crate::storage::log::writer::{self, DiskState, OpenLog, WriterHandle};
 use crate::storage::startup::recovery::Opened;
 use crate::storage::startup::{bootstrap_marker, diverged, quarantine, replaced, superseded};
-use crate::storage::system::limits::memory_bytes;
+use crate::storage::system::limits::{MEMORY_BYTES_DEFAULT, memory_bytes};
 use crate::storage::transfer::{import, upload};
 use crate::transport::announce;
 use crate::view::ReplicaView;
@@ -49,7 +49,6 @@ use raft_kv_core::config::{Config, Extensions, Limits, ValueLimits};
 use raft_kv_core::id::{Incarnation, Process};
 use raft_kv_core::link;
 use raft_kv_core::raft::{Configuration, Member};
-use raft_kv_core::replica::storage::StorageInput;
 use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::capacity::write_bytes_max;
@@ -78,6 +77,9 @@ enum Exit {
     /// An entry in the log compares a corrupt value. The node restarts with its data, and leaves
     /// the whole log to the replica, which can get a copy from another member.
     ReplayCorruption,
+    /// A leader's snapshot does not fit on the disk. The node restarts with its data, which frees
+    /// the part that it has received, and asks for a new one.
+    NoSpaceForSnapshot,
     /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
     Init,
     /// `raft-cli restore` has uploaded a backup, so the node restores it and restarts.
@@ -170,7 +172,8 @@ async fn run_incarnation(
     threads: &mut Threads,
 ) -> Result<Exit, NodeError> {
     let data_loss = if let Some(Exit::DataLoss(loss)) = previous { Some(loss) } else { None };
-    let memory = options.memory_bytes.unwrap_or_else(|| memory_bytes(options.request_bytes_max));
+    let memory = options.memory_bytes.or_else(|| memory_bytes(options.request_bytes_max));
+    let memory = memory.unwrap_or(MEMORY_BYTES_DEFAULT);
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
     let mut standby = Standby::new(listener, tls, control);
@@ -204,7 +207,7 @@ async fn run_incarnation(
         start,
         tls: tls.clone(),
         capacity_bytes,
-        disk_bytes: own.disk.size,
+        disk_bytes: own.disk_bytes,
         startup_members: peers,
         startup_addresses: addresses.clone(),
         awaits_init,
@@ -225,7 +228,7 @@ async fn run_incarnation(
         clock.now(),
         Input::Capacity(options.id, settings.identity.incarnation, capacity_bytes),
     );
-    replica.step(clock.now(), StorageInput::Capacity(own.disk).into());
+    replica.step(clock.now(), own.stated_capacity().into());
     replica.step(clock.now(), Input::Quota(options.quota_bytes));
     replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
@@ -265,12 +268,14 @@ async fn run_incarnation(
     let shared = api.for_driver();
     let fatal = control.fatal.clone();
     let old_entries = writer.old_entries.clone();
+    let snapshot_lacks_space = writer.snapshot_lacks_space.clone();
     let mut driver = Driver::new(shared, fatal, replica, clock, writer, console.clone());
     let corruption = driver.corruption.clone();
     let replay_corruption = driver.replay_corruption.clone();
     driver.start_undo(state.as_mut())?;
     let meter = DiskMeter { path: files, old_entries };
-    tokio::spawn(meter.run(capacity_bytes, metrics.clone(), inbox.reports()));
+    tokio::spawn(meter.run(metrics.clone(), inbox.reports()));
+    tokio::spawn(capacity::follow_memory(settings.clone(), transport.clone()));
     driver.load(state);
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
     // so sees their input as one batch.
@@ -298,6 +303,15 @@ async fn run_incarnation(
         corruption = replay_corruption.wait() => {
             warn!("{corruption}, and the log compares a value in it; starting again to repair it");
             return Ok(Exit::ReplayCorruption);
+        }
+        () = snapshot_lacks_space.wait() => {
+            warn!(
+                "the disk has no room for the leader's snapshot beside this node's old data, so \
+                 the transfer starts again; free some space or enlarge the disk, or else stop the \
+                 node, empty {}, and start it again",
+                options.data_dir.display()
+            );
+            return Ok(Exit::NoSpaceForSnapshot);
         }
         cluster = restored::dialed_by(settings, transport, inbox, &api.restore_orders) => {
             let reason = restored::REASON.to_owned();
@@ -385,11 +399,11 @@ fn warn_if_overcommitted(options: &NodeOptions, api: &Api) {
     let disk = api.settings.disk_bytes;
     if let Some(quota) = options.quota_bytes.filter(|quota| *quota > disk) {
         warn!(
-            "this node can hold only {disk} bytes, less than its quota of {quota}; to reach the \
-             quota, it needs a disk of 4 times that size"
+            "this node's disk has room for only {disk} bytes of data, less than its quota of \
+             {quota}; unless the values compress, the disk limit comes first"
         );
     }
-    let write_bytes = write_bytes_max(Some(capacity));
+    let write_bytes = write_bytes_max(Some(capacity.min(disk)));
     if options.request_bytes_max > write_bytes {
         warn!(
             "the node's capacity allows writes of only {write_bytes} bytes; give it more memory or \

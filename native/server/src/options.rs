@@ -63,6 +63,8 @@ pub struct NodeOptions {
     pub archive: Option<String>,
     /// The data directory.
     pub data_dir: PathBuf,
+    /// A directory on another disk. The node keeps its log in a folder there, which it creates.
+    pub wal_dir: Option<PathBuf>,
     /// The timeouts, and whether read leases are enabled.
     pub timing: Timing,
     /// How much history this node keeps while it is the leader.
@@ -70,6 +72,9 @@ pub struct NodeOptions {
     /// For how long this node keeps a change in its undo history after the history has lost it,
     /// counted from the change. With zero it keeps none, and removes the files.
     pub undo_retention: Duration,
+    /// The most bytes that the undo history may take. By default, that is a tenth of the disk, and
+    /// no more than the quota.
+    pub undo_bytes: Option<u64>,
     /// The memory for caching large values in bytes, unless it follows the node's memory. The cache
     /// shrinks when the keys need the memory.
     pub cache_bytes: Option<u64>,
@@ -131,8 +136,6 @@ pub struct InitialCluster {
     pub is_address_given: bool,
     /// etcd's `--force-new-cluster`: the node drops the other members of its data directory.
     pub is_forced: bool,
-    /// etcd's `--wal-dir`. The node keeps its log in a folder there, which it creates.
-    pub wal_dir: Option<PathBuf>,
 }
 
 impl NodeOptions {
@@ -193,6 +196,8 @@ impl NodeOptions {
             memory_bytes: None,
             slow_request_ms: Self::SLOW_REQUEST_MS,
             undo_retention: Duration::from_hours(24),
+            undo_bytes: None,
+            wal_dir: None,
             quota_bytes: None,
             cache_bytes: None,
             capacity_bytes: None,

@@ -19,9 +19,9 @@ pub struct Settings {
     pub start: StartId,
     /// The node's certificates.
     pub tls: Tls,
-    /// This node's capacity in bytes. The smallest among the members applies.
+    /// This node's capacity at startup, in bytes. The smallest among the members applies.
     pub capacity_bytes: u64,
-    /// What the node's disk could hold if it had nothing else, in bytes.
+    /// What the node's disk could hold at startup if it had nothing else, in bytes.
     pub disk_bytes: u64,
     /// The other members as known at startup, from the data directory, the flags or `--join`.
     pub startup_members: Vec<(NodeId, String)>,

@@ -168,9 +168,9 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
         is_new: is_new != Some(false),
         is_address_given: given.is_some(),
         is_forced: settings.switch("force-new-cluster")? == Some(true),
-        wal_dir: settings.take("wal-dir")?,
     };
     Ok(NodeOptions {
+        wal_dir: settings.take("wal-dir")?,
         profile: Profile {
             name,
             client_urls: client_urls.iter().map(ClientUrl::to_string).collect(),
@@ -225,6 +225,7 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     options.history_retention = history_retention(settings)?;
     let undo_retention = settings.take_with("undo-retention", super::retention::parse_undo)?;
     override_with(&mut options.undo_retention, undo_retention);
+    options.undo_bytes = settings.take_with("undo-size", super::retention::parse_size)?;
     options.cache_bytes = settings.take_with("cache-size", super::retention::parse_cache_size)?;
     override_with(&mut options.txn_ops_max, settings.take("max-txn-ops")?);
     override_with(&mut options.request_bytes_max, settings.take("max-request-bytes")?);

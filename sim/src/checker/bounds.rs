@@ -47,11 +47,13 @@ pub(super) fn check_writes(node: NodeId, in_flight: usize, limits: &Limits) -> C
     })
 }
 
-/// A full disk must get no commands: its reserve is for terms, votes and configurations.
+/// A full disk must get no commands: its last spare segment is for terms, votes and configurations,
+/// and for the entries that a checkpoint is waiting for.
 pub(super) fn check_reserve(view: &View<'_>, write: &DiskWrite, was_held: bool) -> Check {
     let commands = write.entries.iter().filter(|e| matches!(e.payload, Payload::Command(_)));
     let count = commands.count();
-    let is_exempt = Exemption::HeldBeforeDiskWasFull.applies_if(was_held);
+    let is_exempt = Exemption::HeldBeforeDiskWasFull.applies_if(was_held)
+        || (count > 0 && write.first <= view.snapshot.index);
     ensure(is_exempt || !view.disk_is_full || count == 0, Property::Bounds, || {
         format!("node {} writes {count} commands to its full disk", view.node)
     })

@@ -12,16 +12,12 @@ use crate::disk::{Append, Checkpoint};
 use crate::faults::DELAY_MAX;
 use crate::queue::Event;
 use crate::sometimes::Point;
-use crate::undo::MEASURED_SEGMENT_BYTES;
 use raft_kv_core::id::{Index, NodeId, Revision};
-use raft_kv_core::replica::storage::{Shortage, StorageInput, StorageTask};
+use raft_kv_core::replica::storage::{StorageInput, StorageTask};
 use raft_kv_core::replica::{Effects, Replica};
 use raft_kv_core::store::Store;
 use raft_kv_core::wal::Snapshot;
 use std::time::Duration;
-
-/// How many spare segments a node has, unless it has lent some.
-const SPARES: usize = 3;
 
 impl Sim {
     /// The longest time that it takes to encode a clone of the store.
@@ -107,14 +103,7 @@ impl Sim {
                     }
                 }
             }
-            StorageTask::LendSpares(count) => {
-                self.coverage.sometimes.hit(Point::SparesLent);
-                checkpoints.lent_spares += count;
-                ensure(checkpoints.lent_spares < SPARES, Property::Bounds, || {
-                    format!("node {id} lends the last spare segment of its log")
-                })?;
-            }
-            StorageTask::EndLoan => checkpoints.lent_spares = 0,
+            StorageTask::KeepReserve(bytes) => checkpoints.reserve_bytes = bytes,
             StorageTask::StartSegment { purge } => self.append(index, Append::NewSegment(purge)),
             StorageTask::FinishPurge { purge, .. } => self.begin_to_finish_purge(index, purge)?,
             StorageTask::Hurry(_) => self.coverage.sometimes.hit(Point::CloneBecameCostly),
@@ -153,12 +142,16 @@ impl Sim {
             unreachable!("the event is cancelled with its checkpoint")
         };
         let storage = self.options.storage.as_ref().filter(|_| !self.is_recovering);
-        let failure_ppm = match (node.disk_is_full, node.checkpoints.lent_spares) {
-            (false, _) => storage.map_or(0, |storage| storage.checkpoint_failure_ppm),
-            (true, 0) => 1_000_000,
-            (true, _) => 300_000,
+        let failure_ppm = match storage {
+            _ if node.disk_is_full => 600_000,
+            Some(storage) => storage.checkpoint_failure_ppm,
+            None => 0,
         };
-        if !self.storage_random.chance(failure_ppm) {
+        let reserve_before = node.volumes.as_ref().map(|volumes| volumes.space().reserve_bytes);
+        let fits = node.fits_checkpoint(&snapshot);
+        let reserve_after = node.volumes.as_ref().map(|volumes| volumes.space().reserve_bytes);
+        self.coverage.sometimes.hit_if(reserve_after < reserve_before, Point::ReserveLent);
+        if fits.unwrap_or_else(|| !self.storage_random.chance(failure_ppm)) {
             node.checkpoints.stage = Stage::Prepared(snapshot);
             return self.deliver(id, StorageInput::CheckpointPrepared.into());
         }
@@ -166,18 +159,14 @@ impl Sim {
         node.disk.fail_checkpoint(&snapshot);
         node.checkpoints.stage = Stage::Failed(snapshot);
         node.checkpoints.has_failed = true;
-        let shortage = Shortage {
-            missing_bytes: self.storage_random.below(5 * MEASURED_SEGMENT_BYTES),
-            is_deleting: self.storage_random.chance(200_000),
-            spares: SPARES - node.checkpoints.lent_spares,
-        };
-        self.deliver(id, StorageInput::CheckpointFailed(shortage).into())
+        let is_deleting = fits.is_none() && self.storage_random.chance(200_000);
+        self.deliver(id, StorageInput::CheckpointFailed { is_deleting }.into())
     }
 
     fn commit_checkpoint(&mut self, index: usize, snapshot: Box<Snapshot>) {
         let node = &mut self.nodes[index];
         // The directory of a full disk may have no room for the snapshot's name.
-        if node.disk_is_full && self.storage_random.chance(200_000) {
+        if node.disk_is_full && node.volumes.is_none() && self.storage_random.chance(200_000) {
             node.disk.fail_checkpoint(&snapshot);
             node.checkpoints.has_failed = true;
             return self.report_storage(index, StorageInput::CheckpointSkipped);

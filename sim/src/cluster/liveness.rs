@@ -38,6 +38,7 @@ impl Sim {
             && !self.has_read_outage()
             && self.check_store_settled().is_ok()
             && !self.begin_repair_drill()?
+            && !self.holds_space_drill()?
         {
             self.begin_stability_phase()
         } else {
@@ -116,7 +117,7 @@ impl Sim {
         if let Some(stability) = self.stability.clone() {
             return self.check_stability(stability);
         }
-        if self.now < self.recovery_deadline {
+        if self.now < self.recovery_deadline || self.space_drill.is_running() {
             // This check belongs to an earlier period; a new recovery period has started since.
             return Ok(());
         }
@@ -326,9 +327,6 @@ fn check_storage_settled(node: &Node) -> Check {
     let id = node.id;
     ensure(node.checkpoints.is_idle(), Property::ValueFiles, || {
         format!("node {id} never stops taking checkpoints")
-    })?;
-    ensure(node.checkpoints.lent_spares == 0, Property::Bounds, || {
-        format!("node {id} never takes back the spare segments that it has lent")
     })?;
     ensure(!replica.store_status().values.is_purging, Property::ValueFiles, || {
         format!("node {id} never completes the purge of {:?}", replica.store().last_purge())

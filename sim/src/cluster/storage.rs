@@ -6,6 +6,7 @@ use crate::node::Node;
 use crate::options::{Resource, StorageEvent, StorageOptions};
 use crate::queue::Event;
 use crate::sometimes::Point;
+use crate::undo::Shortage;
 use raft_kv_core::api::{Caller, Write};
 use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
 use raft_kv_core::replica::{Input, Replica};
@@ -26,13 +27,8 @@ impl Sim {
             let configuration = replica.raft().configuration();
             let lift = |id| Input::Capacity(id, configuration.incarnation_of(id), u64::MAX);
             inputs.extend(self.nodes.iter().map(|peer| lift(peer.id)));
-            inputs.push(
-                StorageInput::Capacity(DiskCapacity {
-                    size: LIFTED_BYTES,
-                    available: LIFTED_BYTES,
-                })
-                .into(),
-            );
+            let stated = node.volumes.is_none().then_some(DiskCapacity::of(LIFTED_BYTES));
+            inputs.push(StorageInput::Capacity(stated).into());
             inputs.push(Input::Quota(None));
         } else {
             for peer in self.nodes.iter().filter(|peer| peer.is_up()) {
@@ -40,7 +36,7 @@ impl Sim {
                 let memory_bytes = storage.memory_of(peer.id) / divisor;
                 inputs.push(Input::Capacity(peer.id, peer.incarnation(), memory_bytes));
             }
-            inputs.push(StorageInput::Capacity(disk_capacity(storage, node)).into());
+            inputs.push(StorageInput::Capacity(Some(disk_capacity(storage, node))).into());
             inputs.push(Input::Quota(storage.quota_of(node.id)));
         }
         let node = &mut self.nodes[index];
@@ -53,9 +49,13 @@ impl Sim {
     /// Measures a node's disk. The playground does not.
     pub(super) fn measure_disk(&mut self, index: usize) -> Option<StorageInput> {
         let node = &mut self.nodes[index];
-        let DiskCapacity { size, available } = disk_capacity(self.options.storage.as_ref()?, node);
+        if let Some(space) = node.measure_volumes() {
+            return Some(StorageInput::Space(space));
+        }
         let (_, disk) = node.undo.as_mut()?;
-        disk.available_bytes = (available < size && !self.is_recovering).then_some(available);
+        if self.is_recovering {
+            disk.shortage = Shortage::None;
+        }
         Some(disk.measure())
     }
 
@@ -63,7 +63,9 @@ impl Sim {
     pub(super) fn end_disk_shortage(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         node.disk.end_shortages();
-        if node.undo.as_ref().is_some_and(|(_, disk)| disk.available_bytes.is_some()) {
+        if node.undo.as_ref().is_some_and(|(_, disk)| disk.shortage != Shortage::None)
+            && node.volumes.is_none()
+        {
             let measured = self.measure_disk(index);
             self.nodes[index].receive(measured.expect("the node has a disk to measure").into());
         }
@@ -73,7 +75,7 @@ impl Sim {
     /// and is started again on a larger machine.
     pub(super) fn enlarge_if_refused(&mut self, index: usize) -> Check {
         let node = &mut self.nodes[index];
-        let Some(capacity) = node.replica().and_then(Replica::refused_for_capacity) else {
+        let Some((_, capacity)) = node.replica().and_then(Replica::refused_for_capacity) else {
             return Ok(());
         };
         ensure(node.is_undersized, Property::Membership, || {
@@ -127,7 +129,18 @@ impl Sim {
                 self.deliver(id, Input::Storage(StorageInput::CacheRoom(room)))
             }
             StorageEvent::DiskShortage => {
-                node.disk_eighths_taken = Some(self.storage_random.pick(&[0, 1, 4]));
+                let (eighths, shortage) = self.storage_random.pick(&[
+                    (0, Shortage::None),
+                    (0, Shortage::None),
+                    (1, Shortage::ForUndo),
+                    (4, Shortage::ForDeadValues),
+                    (4, Shortage::ForAnything),
+                ]);
+                node.disk_eighths_taken = Some(eighths);
+                node.undo.iter_mut().for_each(|(_, disk)| disk.shortage = shortage);
+                let capacity =
+                    self.options.storage.as_ref().map(|storage| disk_capacity(storage, node));
+                self.deliver(id, StorageInput::Capacity(capacity).into())?;
                 self.measure_disk(index).map_or(Ok(()), |space| self.deliver(id, space.into()))
             }
         }
@@ -144,5 +157,6 @@ fn disk_capacity(storage: &StorageOptions, node: &Node) -> DiskCapacity {
     let size = storage.disk_bytes / if lacks(storage, node, Resource::Disk) { 8 } else { 1 };
     // Disks that differ make the limit depend on the quorum.
     let initial = if storage.has_short_disks { node.id.0 % 2 } else { 0 };
-    DiskCapacity { size, available: size - size / 8 * node.disk_eighths_taken.unwrap_or(initial) }
+    let available = size - size / 8 * node.disk_eighths_taken.unwrap_or(initial);
+    DiskCapacity { available, ..DiskCapacity::of(size) }
 }

@@ -36,7 +36,7 @@ impl Sim {
     pub(super) fn note_undo_removal(&mut self, reason: Removal) {
         self.coverage.sometimes.hit(match reason {
             Removal::Expired => Point::UndoExpired,
-            Removal::Space => Point::UndoEvicted,
+            Removal::Size | Removal::Space => Point::UndoEvicted,
             Removal::Corruption => Point::UndoCorrupt,
             Removal::Gap => Point::UndoGap,
             Removal::Purged => Point::UndoPurged,

@@ -115,6 +115,7 @@ impl Sim {
         if let Some(replica) = self.nodes[index].replica().filter(|_| !effects.reply.is_empty()) {
             for (reason, waited_us) in Wait::ALL.into_iter().zip(replica.waits().waited_us) {
                 let point = match reason {
+                    Wait::Space => Point::WaitedForSpace,
                     Wait::Window => Point::WaitedForWindow,
                     Wait::Congestion => Point::WaitedForCongestion,
                     Wait::Pace => Point::WaitedForPace,

@@ -5,9 +5,9 @@ use crate::disk::values::ValueFiles;
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::ValueLimits;
 use raft_kv_core::id::{EntryId, Index};
-use raft_kv_core::store::journal::StoreFiles;
-use raft_kv_core::wal::snapshot::Encoder;
+use raft_kv_core::wal::snapshot::{Encoder, Receiver};
 use raft_kv_core::wal::{self, Op, ReplayError, SEGMENT_HEADER_BYTES, Snapshot};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,12 +26,16 @@ pub(super) struct Files {
     pub(super) snapshots: BTreeMap<EntryId, SnapshotFile>,
     /// The chunks of a leader's snapshot.
     pub(super) received: Vec<Bytes>,
+    /// How the values in them are stored.
+    pub(super) value_limits: ValueLimits,
     pub(super) spares: Vec<Pages>,
     pub(super) values: ValueFiles,
     /// The running node's latest checkpoint, until the node is told of it.
     pub(super) unreported: Option<Checkpoint>,
     /// Whether the faults have ended, so that no checkpoint is short of space.
     pub(super) always_has_room: bool,
+    /// If the disk's space is counted, what was free when the current checkpoint was prepared.
+    pub(super) free_bytes: Option<u64>,
     /// The latest purge that is recorded as complete.
     pub(super) purged: Index,
 }
@@ -118,8 +122,10 @@ impl Files {
     /// Writes the files for a local snapshot. While there are faults, every other one has
     /// little room for rewrites. Returns whether this one had enough.
     pub(super) fn write_files(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
-        let has_room = self.always_has_room || meta.last.index.0.is_multiple_of(2);
+        let has_room = self.free_bytes.is_none()
+            && (self.always_has_room || meta.last.index.0.is_multiple_of(2));
         let free_bytes = if has_room { u64::MAX } else { store.checkpoint_bytes() + 1_000 };
+        let free_bytes = self.free_bytes.unwrap_or(free_bytes);
         store.write_files(&mut self.values, free_bytes).expect("the disk has space");
         has_room
     }
@@ -136,9 +142,15 @@ impl Files {
             Op::Receive { offset: 0, bytes } => self.received = vec![bytes],
             Op::Receive { bytes, .. } => self.received.push(bytes),
             Op::StoreReceived(last) => {
-                self.values.on_stored(&StoreFiles::default());
-                let chunks = std::mem::take(&mut self.received);
-                let bytes = chunks.iter().map(|chunk| &chunk[..]).collect::<Vec<_>>().concat();
+                let mut receiver = Receiver::new(self.value_limits);
+                let mut bytes = Vec::new();
+                for chunk in std::mem::take(&mut self.received) {
+                    bytes.extend(receiver.push(&chunk));
+                    receiver.spill(&mut self.values).expect("the disk has space");
+                }
+                let (end, files) = receiver.finish(&mut self.values).expect("the disk has space");
+                bytes.extend(end);
+                self.values.on_stored(&files);
                 self.snapshots.insert(last, SnapshotFile::Encoded(bytes.into()));
             }
             Op::OpenSegment { .. } | Op::Write { .. } => {

@@ -99,6 +99,16 @@ impl ValueFiles {
         !unheld.is_empty()
     }
 
+    /// The total length of the files that a real node would not have deleted: the store's `own`
+    /// files, and those of the committed snapshot apart from the undo history up to `released`.
+    pub(crate) fn held_bytes(&self, own: Option<&StoreFiles>, released: Revision) -> u64 {
+        let mut committed = self.committed.clone();
+        committed.give_up_undo(released);
+        let own = own.into_iter().flat_map(StoreFiles::numbers);
+        let held = BTreeSet::from_iter(committed.numbers().chain(own));
+        held.iter().filter_map(|number| self.files.get(number)).map(|file| file.length()).sum()
+    }
+
     /// The total length of the files in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.files.values().map(|file| file.length()).sum()

@@ -40,6 +40,8 @@ pub struct StorageOptions {
     pub event_interval_max: Duration,
     /// Whether one node loses a value file once the cluster has recovered, and must repair it.
     pub has_repair_drill: bool,
+    /// Whether a client then fills small disks, and writes must resume.
+    pub has_space_drill: bool,
     /// What a node lacks at first when it returns without its data, as on another machine.
     pub replacements_lack: Option<Resource>,
 }
@@ -132,7 +134,13 @@ impl Options {
                 Some(Resource::Memory),
                 Some(Resource::Disk),
             ]),
+            has_space_drill: random.chance(100_000),
         });
+        if self.storage.as_ref().is_some_and(|storage| storage.has_space_drill) {
+            // A real disk is much larger than a segment or a value file.
+            self.disk.segment_bytes = self.disk.segment_bytes.min(16 << 10);
+            self.limits.values.file_bytes = self.limits.values.file_bytes.min(8 << 10);
+        }
         self
     }
 

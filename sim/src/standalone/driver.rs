@@ -114,8 +114,7 @@ impl<'a> Driver<'a> {
         let memory_bytes = self.capacity_bytes;
         let size = memory_bytes + memory_bytes / 8;
         self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, memory_bytes));
-        self.replica
-            .step(self.now, StorageInput::Capacity(DiskCapacity { size, available: size }).into());
+        self.replica.step(self.now, StorageInput::Capacity(Some(DiskCapacity::of(size))).into());
         self.replica.step(self.now, Input::Quota(self.quota_bytes));
         if let Some(snapshot) = snapshot {
             self.replica.step(self.now, Input::SnapshotLoaded(Box::new(snapshot)));

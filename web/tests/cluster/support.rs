@@ -92,7 +92,7 @@ pub(crate) fn sample(second: u64, writes: u64, commit_index: u64) -> Sample {
         writes,
         fsync: Some(Latency { count: 1, p50_us: writes, p99_us: 2 * writes }),
         commit_index: Index(commit_index),
-        quota_bytes: Some(1 << 20),
+        limit: Some((raft_kv_core::error::Limit::Quota, 1 << 20)),
         ..Sample::default()
     }
 }

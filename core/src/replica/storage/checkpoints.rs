@@ -15,8 +15,8 @@
 use crate::id::Revision;
 use crate::raft::LogSize;
 use crate::replica::state::State;
-use crate::replica::storage::protocol::{Shortage, StorageTask};
-use crate::replica::storage::space::log_bytes_max;
+use crate::replica::storage::protocol::StorageTask;
+use crate::replica::storage::space::Space;
 use crate::replica::storage::undo::Undo;
 use crate::store::Store;
 use crate::time::Instant;
@@ -26,8 +26,6 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default)]
 pub(in crate::replica) struct Checkpoints {
     stage: Stage,
-    /// Whether spare segments are lent to the checkpoint.
-    has_loan: bool,
     /// The entries that were applied since the latest checkpoint was taken.
     log: LogSize,
     /// The [running total](crate::values::Values::added_bytes) of new values at that checkpoint.
@@ -39,8 +37,10 @@ pub(in crate::replica) struct Checkpoints {
     /// Whether the store has finished collecting garbage, and so may be much smaller than its
     /// log.
     has_collected: bool,
-    /// A horizon of the value files, and how many bytes rewrites would free at it.
-    collectable: (Revision, u64),
+    /// How many bytes rewrites would free, and the [conditions](collection_conditions) for which
+    /// that was computed.
+    collectable_bytes: u64,
+    collectable_for: (Revision, bool),
     /// Since when a checkpoint would release anything.
     releasable_since: Option<Instant>,
     /// Whether the latest checkpoint has failed or was skipped.
@@ -69,25 +69,25 @@ enum Stage {
 impl Checkpoints {
     /// Whether the replica should take a checkpoint now. It must then call
     /// [`Checkpoints::on_taken`], unless it cannot take any.
-    pub(in crate::replica) fn poll_due(&mut self, state: &State) -> bool {
+    pub(super) fn poll_due(&mut self, state: &State, space: &Space) -> bool {
         // Whatever makes one due meanwhile is still true when this one has ended.
         if self.is_in_progress() {
             return false;
         }
         let is_requested = std::mem::take(&mut self.is_requested);
         let has_shrunk = std::mem::take(&mut self.has_collected) && self.has_excess_log(state);
-        let should_cut_log = is_requested || has_shrunk || self.has_grown(state);
+        let should_cut_log = is_requested || has_shrunk || self.has_grown(state, space);
         self.needs_flush || (should_cut_log && self.log.entries > 0) || self.is_release_due(state)
     }
 
     /// Whether the dirty values take much memory, or the log much space.
-    fn has_grown(&self, state: &State) -> bool {
+    fn has_grown(&self, state: &State, space: &Space) -> bool {
         let limits = &state.config.limits;
         let added_bytes = state.store.values().added_bytes().saturating_sub(self.added_bytes);
         added_bytes > limits.values.dirty_bytes_max / 2
             || self.log.entries >= limits.snapshot_log_entries
             || self.log.bytes >= limits.snapshot_log_bytes
-            || self.log.memory() as u64 >= log_bytes_max(state)
+            || self.log.memory() as u64 >= space.log_bytes_max(state)
     }
 
     /// Whether the log has mostly data that a compaction has removed.
@@ -101,21 +101,27 @@ impl Checkpoints {
     ///
     /// It is due at once if those changes threaten to stall the node. Otherwise it waits for longer
     /// the less it would release, so that frequent small compactions do not cause as many small
-    /// files: for a second if that is as much as a full log, and for ten if it is a tenth.
+    /// files: for a second if that is as much as a full log, and for ten if it is a tenth. A short
+    /// disk hardly waits at all.
     fn is_release_due(&mut self, state: &State) -> bool {
         let State { store, config, .. } = state;
         let files = store.values().files();
-        if self.collectable.0 != files.horizon() {
-            self.collectable = (files.horizon(), store.collectable_bytes());
+        if self.collectable_for != collection_conditions(store) {
+            self.collectable_for = collection_conditions(store);
+            self.collectable_bytes = store.collectable_bytes();
         }
         let garbage_bytes = store.unjournaled_garbage_bytes();
-        let bytes = garbage_bytes + files.obsolete_bytes() + self.collectable.1;
+        let bytes = garbage_bytes + files.obsolete_bytes() + self.collectable_bytes;
         if bytes == 0 {
             self.releasable_since = None;
             return false;
         }
         let seconds = (config.limits.snapshot_log_bytes as u64).div_ceil(bytes);
-        let delay = Duration::from_secs(seconds).min(config.limits.checkpoint_delay_max);
+        let delay = if store.values().is_disk_short() {
+            config.timing.heartbeat_interval
+        } else {
+            Duration::from_secs(seconds).min(config.limits.checkpoint_delay_max)
+        };
         let is_urgent = garbage_bytes > 0 && !self.has_failed && store.has_backlog(&config.limits);
         is_urgent || state.now >= *self.releasable_since.get_or_insert(state.now) + delay
     }
@@ -132,9 +138,9 @@ impl Checkpoints {
         if journaled >= store.compact_revision() {
             return Some(journaled);
         }
-        let has_no_room = matches!(self.stage, Stage::Failed { .. }) || self.is_retrying();
-        if has_no_room
-            && store.base_bytes() < store.checkpoint_bytes().min(store.unjournaled_garbage_bytes())
+        let pinned_bytes = store.checkpoint_key_bytes() + store.values().dirty_bytes();
+        if self.has_no_room()
+            && store.base_bytes() < pinned_bytes.min(store.unjournaled_garbage_bytes())
         {
             return None;
         }
@@ -149,7 +155,8 @@ impl Checkpoints {
         self.log = LogSize::default();
         self.needs_flush = false;
         self.added_bytes = store.values().added_bytes();
-        self.collectable = (store.values().files().horizon(), 0);
+        self.collectable_for = collection_conditions(store);
+        self.collectable_bytes = 0;
         self.releasable_since = None;
     }
 
@@ -164,7 +171,7 @@ impl Checkpoints {
     }
 
     /// Records the files that the store has after a checkpoint or a load.
-    pub(in crate::replica) fn on_new_files(&mut self, store: &Store) {
+    pub(super) fn on_new_files(&mut self, store: &Store) {
         self.needs_flush |= store.values().files().needs_flush() || store.has_corrupt_journal();
     }
 
@@ -199,6 +206,16 @@ impl Checkpoints {
         matches!(self.stage, Stage::Preparing { is_retry: true, .. })
     }
 
+    /// Whether the latest attempt at the current checkpoint has found no room.
+    pub(super) fn has_no_room(&self) -> bool {
+        matches!(self.stage, Stage::Failed { .. }) || self.is_retrying()
+    }
+
+    /// The same, or whether it replaces one that has found none.
+    pub(super) fn keeps_failing(&self) -> bool {
+        self.has_failed && !self.is_idle()
+    }
+
     pub(super) fn is_abandoned(&self) -> bool {
         self.stage == Stage::Abandoned
     }
@@ -231,41 +248,27 @@ impl Checkpoints {
         }
     }
 
-    /// Plans the next attempt. That follows at once if there will be more room for it: because
-    /// files are being deleted, or because `lendable` spare segments would make enough. A
-    /// checkpoint that succeeds on a full disk retires segments, and so repays them.
+    /// Plans the next attempt. That follows at once if the driver `is_deleting` files.
     pub(super) fn on_failed(
         &mut self,
         state: &State,
-        shortage: Shortage,
-        lendable: Option<usize>,
+        is_deleting: bool,
         tasks: &mut Vec<StorageTask>,
     ) {
         if self.is_abandoned() {
             return self.discard(tasks);
         }
         self.has_failed = true;
-        let mut retry_at = state.now;
-        match lendable {
-            _ if shortage.is_deleting => {}
-            Some(count) => {
-                self.has_loan = true;
-                tasks.push(StorageTask::LendSpares(count));
-            }
-            None => {
-                self.end_loan(tasks);
-                retry_at = state.now + state.config.limits.checkpoint_retry_pause;
-            }
-        }
+        let pause = state.config.limits.checkpoint_retry_pause;
+        let retry_at = if is_deleting { state.now } else { state.now + pause };
         self.stage = Stage::Failed { retry_at };
     }
 
     /// Retries the failed checkpoint if its time has come, and returns whether it has.
     pub(super) fn poll_retry(&mut self, state: &State, tasks: &mut Vec<StorageTask>) -> bool {
         let Stage::Failed { retry_at } = self.stage else { return false };
-        // A newer checkpoint is about to replace this one, if the disk can take its entries.
-        let raft = state.raft.inspect();
-        if state.now < retry_at || (raft.has_snapshot_to_write() && !raft.disk_is_full()) {
+        // A newer checkpoint may be about to replace this one.
+        if state.now < retry_at || state.raft.inspect().has_snapshot_to_write() {
             return false;
         }
         self.stage = Stage::Preparing { is_retry: true };
@@ -274,10 +277,9 @@ impl Checkpoints {
     }
 
     /// Records that the driver has committed the checkpoint, or else given it up.
-    pub(super) fn on_ended(&mut self, is_committed: bool, tasks: &mut Vec<StorageTask>) {
+    pub(super) fn on_ended(&mut self, is_committed: bool) {
         self.has_failed = !is_committed;
         self.stage = Stage::Idle;
-        self.end_loan(tasks);
     }
 
     /// Gives up the checkpoint, which is older than the leader's snapshot, and starts to count
@@ -289,18 +291,16 @@ impl Checkpoints {
             // A commit that has been ordered precedes the leader's snapshot in the log.
             Stage::Idle | Stage::Committing | Stage::Abandoned => {}
         }
-        *self = Self { stage: self.stage, has_loan: self.has_loan, ..Self::default() };
+        *self = Self { stage: self.stage, ..Self::default() };
     }
 
     fn discard(&mut self, tasks: &mut Vec<StorageTask>) {
         tasks.push(StorageTask::DiscardCheckpoint);
         self.stage = Stage::Idle;
-        self.end_loan(tasks);
     }
+}
 
-    fn end_loan(&mut self, tasks: &mut Vec<StorageTask>) {
-        if std::mem::take(&mut self.has_loan) {
-            tasks.push(StorageTask::EndLoan);
-        }
-    }
+/// What decides how much rewrites would free: the horizon, and whether the disk is short.
+fn collection_conditions(store: &Store) -> (Revision, bool) {
+    (store.values().files().horizon(), store.values().is_disk_short())
 }

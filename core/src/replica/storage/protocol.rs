@@ -2,7 +2,7 @@
 
 use crate::id::{Index, Revision};
 use crate::replica::storage::clones::CloneHolder;
-use crate::replica::storage::space::{DiskCapacity, DiskSpace};
+use crate::replica::storage::measurement::{DiskCapacity, DiskSpace};
 use crate::store::journal::StoreFiles;
 use crate::store::journal::undo::{Removal, UndoSettings};
 use crate::values::CorruptFile;
@@ -23,11 +23,9 @@ pub enum StorageTask {
     RetryCheckpoint,
     /// Forgets the prepared or failed checkpoint, and deletes its temporary file.
     DiscardCheckpoint,
-    /// Deletes this many spare segments, and creates no new ones, so that a checkpoint can use
-    /// their space. The driver may end the loan by itself if the log runs out of segments.
-    LendSpares(usize),
-    /// Creates the spare segments again.
-    EndLoan,
+    /// Keeps an empty file of this many bytes in the data directory from now on, as far as there is
+    /// space for it. A checkpoint counts that space as free, and gets it if nothing else is.
+    KeepReserve(u64),
     /// Continues the log in a new segment, and deletes older ones from now on instead of recycling
     /// them. The report is [`StorageInput::SegmentStarted`].
     StartSegment {
@@ -61,10 +59,11 @@ pub enum StorageTask {
 /// What the driver reports about the disk, for [`Input::Storage`](crate::replica::Input::Storage).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StorageInput {
-    /// How much data the disk can hold, reported at startup. A leader sets no limits before it
-    /// knows that.
-    Capacity(DiskCapacity),
-    /// A measurement of the disk. Before the first, the files may take any space.
+    /// States how much data the disk can hold, before compression, for a driver that cannot measure
+    /// that. With `None`, it follows from the measurements again.
+    Capacity(Option<DiskCapacity>),
+    /// A measurement of the disk. Before the first, the files may take any space, and a leader sets
+    /// no limits unless the capacity is stated.
     Space(DiskSpace),
     /// From now on, the cache may take at most this many bytes, however large its limit is.
     CacheRoom(u64),
@@ -89,7 +88,11 @@ pub enum StorageInput {
     },
     /// The disk had no room to prepare the checkpoint. The driver keeps its snapshot until it is
     /// retried, discarded or replaced by that of a later write.
-    CheckpointFailed(Shortage),
+    CheckpointFailed {
+        /// Whether files are being deleted. Like after any write that finds the disk full, the
+        /// driver has begun to delete what it keeps only for lagging nodes.
+        is_deleting: bool,
+    },
     /// The driver has given up the checkpoint, and nothing has changed.
     CheckpointSkipped,
     /// The holder of a clone has encoded this many more bytes of it.
@@ -111,16 +114,4 @@ pub enum StorageInput {
     /// No file has anything left that the purge of this entry has removed. The driver also reports
     /// its record of that at startup.
     PurgeComplete(Index),
-}
-
-/// The state of a disk on which a checkpoint has failed. Like after any write that finds the disk
-/// full, the driver has begun to delete what it keeps only for lagging nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shortage {
-    /// By how many bytes the checkpoint may exceed the free space.
-    pub missing_bytes: u64,
-    /// Whether files are being deleted.
-    pub is_deleting: bool,
-    /// How many spare segments of the log are on this disk.
-    pub spares: usize,
 }

@@ -1,39 +1,60 @@
-//! Divides the disk. Every rule about how much space something may take is in this file, but for
-//! the room that a [checkpoint](crate::store::Store::write_files) leaves to its rewrites.
+//! Divides the disk. Every rule about how much space something may take is in this file.
+//!
+//! The main rule is that **the data may take four fifths of the space that the node can get**. That
+//! is the free space and the node's own files, less a few segments for the log and the *reserve*.
+//! The data counts for what it [takes in files](crate::store::Store::stored_bytes), so after
+//! compression. The last fifth is for the history, and for dead values until they are collected.
+//!
+//! The reserve is an empty file that is about as large as a checkpoint can be. Only a checkpoint
+//! frees the space of deleted keys, and it needs some space first. A checkpoint that finds the
+//! disk full gets the space of the reserve, so deleting helps even after another program has
+//! taken all that was free.
+//!
+//! Everything else is deleted before the disk runs short, so its space counts as available:
 //!
 //! | What | May take |
 //! |---|---|
-//! | The store, as the [disk limit](crate::error::Limit::Disk) counts it | A quarter of the disk |
-//! | The log since the latest checkpoint | Half of the memory limit |
-//! | The undo history | A tenth of the disk, and no more than it leaves free |
-//! | The retired segments, for lagging nodes | An eighth of the log's disk, leaving two segments |
-//! | The temporary file of a transfer or a backup | All but one segment |
-//! | A checkpoint on a full disk | The space of all spare segments but one |
-//!
-//! The undo history, the retired segments and the temporary files are evicted when the disk runs
-//! short, so their space counts as available to the store.
+//! | The undo history | Its size limit, as long as a fifth of the file system stays free |
+//! | The retired segments, for lagging nodes | An eighth of the log's disk, and they leave as much
+//! |
+//! | The log since the latest checkpoint | A quarter of the free space, and half of the memory
+//! limit |
+//! | The temporary file of a transfer or a backup | All but two segments |
+//! | Dead values | Half of the files; a sixteenth of each file once the disk is short |
 
 use crate::id::Index;
 use crate::replica::state::State;
+use crate::replica::storage::measurement::{DiskCapacity, DiskSpace, Volume};
+use crate::replica::storage::protocol::StorageTask;
+use crate::request::FullDisk;
+use crate::store::Store;
+use crate::store::journal::undo::Removal;
 use crate::time::Instant;
 use crate::wal::SEGMENT_BYTES;
-use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
-/// Besides the store, the disk must hold value files that are half dead, a snapshot on its way to
-/// or from another node, and the log.
-const STORE_DIVISOR: u64 = 4;
+/// The data leaves this fraction of the space.
+const SLACK_DIVISOR: u64 = 5;
 
-/// The current segment of the log and its spares.
-const RESERVED_SEGMENTS: u64 = 4;
+/// The log needs its current segment, the one before it until the next checkpoint, and three
+/// spares.
+const LOG_SEGMENTS: u64 = 5;
 
-/// What the disk can hold is reported anew when it has changed by this fraction.
-const CHANGE_DIVISOR: u64 = 16;
+/// The reserve has room for the values of this many segments, which is as much as is usually logged
+/// between two checkpoints. On a small disk, they get only this fraction of it.
+const RESERVE_SEGMENTS: u64 = 6;
+const RESERVE_DIVISOR: u64 = 16;
 
+/// The disk is *short* if less than this fraction of the node's space is free.
+const SHORT_DIVISOR: u64 = 16;
+
+/// It is *exhausted* if less than this fraction is free, and less than a segment.
+const EXHAUSTED_DIVISOR: u64 = 64;
+
+/// By default, the undo history may take this fraction of the file system.
 const UNDO_DIVISOR: u64 = 10;
 
-/// About how long it may take until files that the store has let go of are deleted.
-const DELETION_TIME: Duration = Duration::from_secs(10);
+/// It leaves this fraction free. The kubelet evicts pods below 15 %.
+const UNDO_FREE_DIVISOR: u64 = 5;
 
 const RETIRED_DIVISOR: u64 = 8;
 
@@ -43,160 +64,258 @@ const RETIRED_DIVISOR: u64 = 8;
 const RETIRED_STORES: u64 = 2;
 const RETIRED_BYTES_MIN: u64 = 256 << 20;
 
-/// How much data a node's disk can hold, in the bytes that the
-/// [disk limit](crate::error::Limit::Disk) counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DiskCapacity {
-    /// What the disk could hold if it had no other files.
-    pub size: u64,
-    /// What it can hold at present, including the data that it has already.
-    pub available: u64,
-}
-
-/// The space of a file system, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Volume {
-    /// Its size.
-    pub total_bytes: u64,
-    /// What an unprivileged process can still write.
-    pub free_bytes: u64,
-}
-
 impl Volume {
     /// Whether the temporary file of a transfer or a backup may grow by `bytes`.
     pub fn has_room_for_temporary(self, bytes: u64) -> bool {
-        self.free_bytes >= bytes.saturating_add(SEGMENT_BYTES)
+        self.free_bytes >= bytes.saturating_add(2 * SEGMENT_BYTES)
     }
-}
-
-/// A measurement of a node's disks. All sizes are in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskSpace {
-    /// The file system of the data directory.
-    pub data: Volume,
-    /// That of the log, which is usually the same.
-    pub log: Volume,
-    /// A lower bound on the node's files in the data directory. There are
-    /// two bounds because the files change during the measurement.
-    pub own_bytes_min: u64,
-    /// An upper bound on the same.
-    pub own_bytes_max: u64,
-    /// The retired segments.
-    pub retired_bytes: u64,
-    /// The length of one segment.
-    pub segment_bytes: u64,
 }
 
 impl DiskSpace {
-    /// What the disk can hold at most, by this measurement.
-    pub fn capacity(&self) -> DiskCapacity {
-        let size = self.fitting(self.data.total_bytes);
-        DiskCapacity { size, available: self.available(self.own_bytes_max).min(size) }
+    /// What the data could take if the disk had no other files, and no reserve.
+    pub fn data_bytes_max(&self) -> u64 {
+        self.room_in(self.data.total_bytes, 0)
     }
 
-    /// How much data fits into the free space and `own_bytes` of the node's files.
-    fn available(&self, own_bytes: u64) -> u64 {
-        self.fitting(self.data.free_bytes.saturating_add(own_bytes))
+    /// Sizes are rounded to this unit, which is 1 MiB with real segments.
+    fn unit(&self) -> u64 {
+        (self.segment_bytes / 16).max(1)
     }
 
-    /// How much data fits into `bytes` of the disk. With real segments, that is a whole number of
-    /// MiB, and at least 4.
-    fn fitting(&self, bytes: u64) -> u64 {
-        let data = bytes.saturating_sub(RESERVED_SEGMENTS * self.segment_bytes) / STORE_DIVISOR;
-        let unit = (self.segment_bytes / 16).max(1);
-        (data / unit).max(4) * unit
+    /// What the log leaves of `bytes` of the data directory's disk.
+    fn without_log(&self, bytes: u64) -> u64 {
+        let log_bytes = if self.log.is_some() { 0 } else { LOG_SEGMENTS * self.segment_bytes };
+        bytes.saturating_sub(log_bytes)
     }
+
+    /// What the data may take of `bytes`, beside a reserve of `reserve_bytes`.
+    fn room_in(&self, bytes: u64, reserve_bytes: u64) -> u64 {
+        let bytes = self.without_log(bytes).saturating_sub(reserve_bytes);
+        let units = (bytes - bytes / SLACK_DIVISOR) / self.unit();
+        units.max(4) * self.unit()
+    }
+
+    /// The space that the node can get for anything but its log.
+    fn usable_bytes(&self) -> u64 {
+        self.without_log(self.data.free_bytes.saturating_add(self.own_bytes_min))
+    }
+}
+
+/// The space that the log of a node needs.
+pub const LOG_BYTES: u64 = LOG_SEGMENTS * SEGMENT_BYTES;
+
+/// How much free space a new node needs on a disk of `disk_bytes`, so that it accepts writes with
+/// the data of `store`. That includes its log. Visits each value file, but reads none.
+pub fn free_bytes_needed(store: &Store, disk_bytes: u64) -> u64 {
+    let compression = store.compression();
+    // The history can be evicted only once the node runs. A few MiB are for the first writes.
+    let bytes = store.copy_bytes(compression);
+    let bytes = bytes + bytes / 32 + SEGMENT_BYTES / 4;
+    let space_bytes = bytes + bytes / (SLACK_DIVISOR - 1) + LOG_BYTES;
+    let base_bytes = store.base_file_bytes(compression);
+    space_bytes + reserve_for(store, 0, base_bytes, SEGMENT_BYTES, disk_bytes.max(space_bytes))
+}
+
+/// What the reserve needs for a checkpoint of `store`: a new base of `base_bytes`, and either the
+/// values that may be dirty or a rewrite of `rewrite_bytes`.
+fn reserve_for(
+    store: &Store,
+    rewrite_bytes: u64,
+    base_bytes: u64,
+    segment_bytes: u64,
+    disk_bytes: u64,
+) -> u64 {
+    let bytes_max = (RESERVE_SEGMENTS * segment_bytes).min(disk_bytes / RESERVE_DIVISOR);
+    let dirty_bytes = store.footprint().total_bytes().min(bytes_max);
+    dirty_bytes.max(rewrite_bytes) + base_bytes + segment_bytes / 16
 }
 
 /// What a node has measured of its disks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Space {
     latest: Option<DiskSpace>,
-    /// What the leader is told.
-    capacity: Option<DiskCapacity>,
-    /// What the undo history may take by the latest measurement.
-    undo_share: u64,
-    /// Since when undo history has been given up lately, and how many bytes of it.
-    released: (Instant, u64),
+    /// The capacity that the driver has stated, in place of the measured one.
+    stated: Option<DiskCapacity>,
+    /// The largest size that the file system has had. Some shrink as other programs fill their
+    /// pool, and one such disk must not stop the cluster.
+    total_bytes: u64,
+    /// The measured [`DiskCapacity::available`].
+    available_bytes: u64,
+    /// The size that the reserve should have.
+    reserve_bytes: u64,
+    /// Since when every measurement has found the disk exhausted.
+    exhausted_at: Option<Instant>,
+    /// What the undo history may take without crowding the disk, by the latest measurement.
+    undo_room: u64,
+    /// Whether the log has used up its spare segments.
+    is_log_full: bool,
 }
 
+/// Measurements, and the capacity that follows from them.
 impl Space {
-    pub(super) fn set_capacity(&mut self, capacity: DiskCapacity) {
-        self.capacity = Some(capacity);
+    pub(super) fn set_stated(&mut self, capacity: Option<DiskCapacity>) {
+        self.stated = capacity;
     }
 
-    /// Returns what the disk can hold now, if that has changed much. Its size stays as it was at
-    /// startup.
-    pub(super) fn on_measured(&mut self, space: DiskSpace) -> Option<DiskCapacity> {
+    /// Whether the capacity is in the bytes of real files.
+    pub(super) fn is_measured(&self) -> bool {
+        self.stated.is_none()
+    }
+
+    /// Takes a measurement of a node whose undo history has `undo_bytes`, and whose keys would need
+    /// a base of `base_bytes`.
+    pub(super) fn on_measured(
+        &mut self,
+        state: &State,
+        space: DiskSpace,
+        undo_bytes: u64,
+        base_bytes: u64,
+        tasks: &mut Vec<StorageTask>,
+    ) {
         self.latest = Some(space);
-        let DiskCapacity { size, available } = self.capacity.as_mut()?;
-        let at_least = space.available(space.own_bytes_min).min(*size);
-        let at_most = space.available(space.own_bytes_max).min(*size);
-        let margin = *available / CHANGE_DIVISOR;
-        if at_least > *available && (at_least == *size || at_least - *available > margin) {
-            *available = at_least;
-        } else if at_most < *available - margin {
-            *available = at_most;
-        } else {
-            return None;
+        self.total_bytes = self.total_bytes.max(space.data.total_bytes);
+        // A node that is loading does not know how large its store is.
+        if !state.raft.inspect().is_loading() {
+            let rewrite_bytes = state.store.values().files().longest_file_bytes();
+            let bytes = reserve_for(
+                &state.store,
+                rewrite_bytes,
+                base_bytes,
+                space.segment_bytes,
+                space.data.total_bytes,
+            );
+            self.resize_reserve(bytes, tasks);
         }
-        self.capacity
-    }
 
-    /// Derives the share of the undo history from a measurement, at which it has `undo_bytes`.
-    pub(super) fn set_undo_share(&mut self, now: Instant, space: &DiskSpace, undo_bytes: u64) {
-        let (released_at, released_bytes) = self.released;
-        let deleting_bytes = if now - released_at < DELETION_TIME { released_bytes } else { 0 };
-        let room = space.data.free_bytes.saturating_add(undo_bytes + deleting_bytes);
-        let room = room.saturating_sub(space.segment_bytes);
-        self.undo_share = (space.data.total_bytes / UNDO_DIVISOR).min(room / 2);
-    }
+        self.exhausted_at = self.is_exhausted().then(|| self.exhausted_at.unwrap_or(state.now));
 
-    /// Notes that undo history of `bytes` has been given up. Its files take a while to go. If they
-    /// did not count as free meanwhile, each measurement would halve the history again.
-    pub(super) fn on_released(&mut self, now: Instant, bytes: u64) {
-        let (at, sum) = self.released;
-        self.released = if now - at >= DELETION_TIME {
-            (now, bytes)
-        } else {
-            (if bytes > sum { now } else { at }, sum + bytes)
+        let available = |own_bytes: u64| {
+            space.room_in(space.data.free_bytes.saturating_add(own_bytes), self.reserve_bytes)
         };
+        let at_least = available(space.own_bytes_min);
+        self.available_bytes =
+            self.available_bytes.min(available(space.own_bytes_max)).max(at_least);
+
+        // Files that the store has let go of take a while to be deleted.
+        let deleting_bytes = space.store_bytes.saturating_sub(state.store.file_bytes());
+        let room_bytes = self.spare_bytes(&space).saturating_add(deleting_bytes + undo_bytes);
+        self.undo_room = room_bytes.saturating_sub(space.data.total_bytes / UNDO_FREE_DIVISOR);
     }
 
-    /// The most bytes that the undo history may take. It shrinks to nothing as the disk fills up.
-    pub(super) fn undo_bytes_max(&self, state: &State) -> u64 {
-        self.unless_full(state, |_| self.undo_share)
+    /// Gives the reserve at least `bytes`. It keeps its size while that is not far off.
+    fn resize_reserve(&mut self, bytes: u64, tasks: &mut Vec<StorageTask>) {
+        if bytes > self.reserve_bytes || bytes < self.reserve_bytes / 2 {
+            self.reserve_bytes = bytes + bytes / 16;
+            tasks.push(StorageTask::KeepReserve(self.reserve_bytes));
+        }
+    }
+
+    /// What the disk can hold, if that is known. It counts as exhausted while it `has_no_room` for
+    /// a checkpoint, whatever the measurement says.
+    pub(super) fn capacity(&self, has_no_room: bool) -> Option<DiskCapacity> {
+        let measured = self.latest.map(|space| {
+            let size = space.room_in(self.total_bytes, self.reserve_bytes);
+            DiskCapacity { available: self.available_bytes.min(size), ..DiskCapacity::of(size) }
+        });
+        let capacity = self.stated.or(measured)?;
+        let is_exhausted = capacity.is_exhausted || has_no_room || self.is_exhausted();
+        Some(DiskCapacity { is_exhausted, ..capacity })
+    }
+
+    /// What would be free if the reserve had its size.
+    fn spare_bytes(&self, space: &DiskSpace) -> u64 {
+        space.data.free_bytes.saturating_add(space.reserve_bytes).saturating_sub(self.reserve_bytes)
+    }
+
+    /// Whether dead values should be collected although that gains little.
+    pub(super) fn is_short(&self) -> bool {
+        self.latest
+            .is_some_and(|space| self.spare_bytes(&space) <= space.usable_bytes() / SHORT_DIVISOR)
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.latest.is_some_and(|space| {
+            let margin = (space.usable_bytes() / EXHAUSTED_DIVISOR).min(space.segment_bytes);
+            self.spare_bytes(&space) <= margin
+        })
+    }
+
+    pub(super) fn is_log_full(&self) -> bool {
+        self.is_log_full
+    }
+
+    pub(super) fn set_log_full(&mut self, is_full: bool) {
+        self.is_log_full = is_full;
+    }
+
+    /// The disk that has no space left, if there is one. A moment until files are deleted does not
+    /// count.
+    pub(super) fn full_disk(&self, state: &State, has_no_room: bool) -> Option<FullDisk> {
+        let patience = state.config.timing.request_timeout / 5;
+        let is_exhausted = self.exhausted_at.is_some_and(|since| state.now - since >= patience);
+        if has_no_room || is_exhausted || (self.is_log_full && !self.has_log_disk()) {
+            Some(FullDisk::Data)
+        } else {
+            self.is_log_full.then_some(FullDisk::Log)
+        }
+    }
+
+    fn has_log_disk(&self) -> bool {
+        self.latest.is_some_and(|space| space.log.is_some())
+    }
+}
+
+/// The shares of the undo history and of the log.
+impl Space {
+    /// The most bytes that the undo history may take, and why no more. Unless the operator has
+    /// chosen a `limit`, that follows from the size of the disk and from the quota.
+    pub(super) fn undo_bytes_max(&self, state: &State, limit: Option<u64>) -> (u64, Removal) {
+        if self.is_log_full && !self.has_log_disk() {
+            return (0, Removal::Space);
+        }
+        let disk_share = self.latest.map(|space| space.data.total_bytes / UNDO_DIVISOR);
+        let default = || disk_share.into_iter().chain(state.store.quota()).min();
+        let size = limit.or_else(default).unwrap_or(u64::MAX);
+        match self.latest {
+            Some(_) if self.undo_room < size => (self.undo_room, Removal::Space),
+            _ => (size, Removal::Size),
+        }
     }
 
     /// The most bytes that the retired segments may take.
-    pub(super) fn retired_bytes_max(&self, state: &State) -> u64 {
-        self.unless_full(state, retired_bytes_max)
-    }
-
-    fn unless_full(&self, state: &State, share: impl Fn(&DiskSpace) -> u64) -> u64 {
-        if state.raft.inspect().disk_is_full() {
-            0
-        } else {
-            self.latest.as_ref().map_or(u64::MAX, share)
+    pub(super) fn retired_bytes_max(&self) -> u64 {
+        if self.is_log_full {
+            return 0;
         }
+        self.latest.map_or(u64::MAX, |space| {
+            let volume = space.log.unwrap_or(space.data);
+            let own_bytes = if space.log.is_some() { 0 } else { space.usable_bytes() };
+            let left_bytes = (own_bytes / RETIRED_DIVISOR).max(2 * space.segment_bytes);
+            let room_bytes = volume.free_bytes.saturating_add(space.retired_bytes);
+            room_bytes.saturating_sub(left_bytes).min(volume.total_bytes / RETIRED_DIVISOR)
+        })
     }
 
-    /// How many of the log's `spares` would make up for `missing_bytes`, if that leaves it one.
-    pub(super) fn spares_to_lend(&self, missing_bytes: u64, spares: usize) -> Option<usize> {
-        let segment_bytes = self.latest.map_or(SEGMENT_BYTES, |space| space.segment_bytes);
-        let count = missing_bytes.div_ceil(segment_bytes).max(1);
-        (count < spares as u64).then_some(count as usize)
+    /// After how many bytes of log a node must take a checkpoint. Even a write that changes nothing
+    /// adds to the log, so no limit on the store bounds that.
+    ///
+    /// Only a checkpoint lets the log reuse its segments, and it writes about as much again. So it
+    /// comes early if either disk is short, and at once if the log is full.
+    pub(super) fn log_bytes_max(&self, state: &State) -> u64 {
+        let disk_share = self.latest.map_or(u64::MAX, |space| {
+            if self.is_log_full {
+                return 0;
+            }
+            let log = space.log.unwrap_or(space.data);
+            let log_room = log.free_bytes.saturating_add(space.retired_bytes);
+            let data_room = if space.log.is_some() { space.data.free_bytes } else { log_room };
+            (log_room.min(data_room) / 4).max(space.segment_bytes / 8)
+        });
+        disk_share.min(memory_share_of_log(state))
     }
 }
 
-fn retired_bytes_max(space: &DiskSpace) -> u64 {
-    let room = space.log.free_bytes.saturating_add(space.retired_bytes);
-    room.saturating_sub(2 * space.segment_bytes).min(space.log.total_bytes / RETIRED_DIVISOR)
-}
-
-/// After how many bytes of log a node must take a checkpoint. Even a write that changes nothing
-/// adds to the log, so no limit on the store bounds that.
-pub(super) fn log_bytes_max(state: &State) -> u64 {
+fn memory_share_of_log(state: &State) -> u64 {
     let share = |memory_limit: u64| state.config.limits.backlog_bytes_min.max(memory_limit / 2);
     state.store.memory_limit().map_or(u64::MAX, share)
 }
@@ -214,65 +333,9 @@ pub(super) fn wanted_log(state: &State) -> (Index, u64) {
     let archived = store.backups().continuous.map(|record| record.index);
     match archived.filter(|index| *index >= raft.log().start().index) {
         // No snapshot can fill a gap in an archive, so an archiver may lag further.
-        Some(archived) => (raft.needed_after().min(archived), bytes_max.max(log_bytes_max(state))),
-        None => (raft.needed_after(), bytes_max),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MIB: u64 = 1 << 20;
-
-    /// A disk of 8,000 MiB, on which the node has 100 MiB of files and 500 MiB of retired segments.
-    fn with_free(free_mib: u64) -> DiskSpace {
-        let volume = Volume { total_bytes: 8_000 * MIB, free_bytes: free_mib * MIB };
-        DiskSpace {
-            data: volume,
-            log: volume,
-            own_bytes_min: 600 * MIB,
-            own_bytes_max: 600 * MIB,
-            retired_bytes: 500 * MIB,
-            segment_bytes: SEGMENT_BYTES,
+        Some(archived) => {
+            (raft.needed_after().min(archived), bytes_max.max(memory_share_of_log(state)))
         }
-    }
-
-    #[test]
-    fn retired_segments_take_a_share_of_the_disk_and_shrink_before_it_is_full() {
-        let share_mib = |free_mib| retired_bytes_max(&with_free(free_mib)) / MIB;
-        assert_eq!([5_000, 132, 32, 0].map(share_mib), [1_000, 600, 500, 468]);
-    }
-
-    #[test]
-    fn capacity_follows_large_changes_of_the_free_space_and_returns_to_the_size() {
-        let mut space = Space::default();
-        space.set_capacity(with_free(7_400).capacity());
-        let mut reported_mib =
-            |free_mib| space.on_measured(with_free(free_mib)).map(|disk| disk.available / MIB);
-        let reports = [7_300, 3_464, 3_500, 7_300, 7_400].map(&mut reported_mib);
-        assert_eq!(reports, [None, Some(1_000), None, Some(1_959), Some(1_984)]);
-    }
-
-    #[test]
-    fn undo_history_keeps_half_of_the_space_while_its_oldest_files_are_being_deleted() {
-        let mut space = Space::default();
-        let now = Instant(100_000_000);
-        space.set_undo_share(now, &with_free(116), 700 * MIB);
-        assert_eq!(space.undo_share, 400 * MIB);
-        space.on_released(now, 300 * MIB);
-        space.set_undo_share(now + DELETION_TIME / 2, &with_free(116), 400 * MIB);
-        assert_eq!(space.undo_share, 400 * MIB);
-        space.set_undo_share(now + DELETION_TIME, &with_free(416), 400 * MIB);
-        assert_eq!(space.undo_share, 400 * MIB);
-    }
-
-    #[test]
-    fn last_spare_is_never_lent() {
-        let lent = |missing_mib, spares| Space::default().spares_to_lend(missing_mib * MIB, spares);
-        assert_eq!(
-            [lent(0, 3), lent(32, 3), lent(33, 3), lent(0, 1)],
-            [Some(1), Some(2), None, None]
-        );
+        None => (raft.needed_after(), bytes_max),
     }
 }

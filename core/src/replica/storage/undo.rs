@@ -33,7 +33,7 @@ impl Undo {
         self.settings = Some(settings);
     }
 
-    pub(in crate::replica) fn on_new_files(&mut self) {
+    pub(super) fn on_new_files(&mut self) {
         self.measured_at = None;
     }
 

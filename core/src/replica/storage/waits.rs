@@ -87,8 +87,7 @@ pub(super) fn stall_of_apply(
 /// Whether a checkpoint is about to free some memory.
 ///
 /// One that has failed holds up nothing, even while it is retried, because only deletes can make
-/// room for it. The log is on the same full disk, so the dirty values cannot grow much further
-/// then.
+/// room for it. A node whose dirty values then grow much further takes no more commands.
 fn is_promising(checkpoints: &Checkpoints) -> bool {
     checkpoints.is_in_progress() && !checkpoints.is_retrying()
 }

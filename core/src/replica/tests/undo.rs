@@ -3,7 +3,8 @@
 use super::*;
 use crate::files::MemoryDirectory;
 use crate::id::Revision;
-use crate::replica::storage::{DiskCapacity, DiskSpace, Shortage, Volume};
+use crate::replica::storage::{DiskCapacity, DiskSpace, Volume};
+use crate::request::FullDisk;
 use crate::request::Stall;
 use crate::store::journal::undo::{Removal, UndoSettings};
 
@@ -23,7 +24,12 @@ impl Node {
         let mut node =
             Self { replica, files: MemoryDirectory::new(), checkpoint: None, removals: Vec::new() };
         let incarnation = Incarnation(1);
-        let settings = UndoSettings { retention: Duration::MAX, since: Index(0), incarnation };
+        let settings = UndoSettings {
+            retention: Duration::MAX,
+            bytes_max: None,
+            since: Index(0),
+            incarnation,
+        };
         node.step(StorageInput::Undo(settings));
         node
     }
@@ -33,7 +39,7 @@ impl Node {
         let mut node = Self::new();
         node.replica.state.config.limits.backlog_bytes_min = 0;
         node.step(Input::Capacity(NodeId(1), Incarnation(1), 4_000));
-        node.step(StorageInput::Capacity(DiskCapacity { size: 4_000, available: 4_000 }));
+        node.step(StorageInput::Capacity(Some(DiskCapacity::of(4_000))));
         node.wait(Duration::from_secs(5));
         assert_eq!(node.replica.store().memory_limit(), Some(4_000));
         node
@@ -124,31 +130,62 @@ fn node_stops_applying_instead_of_losing_history_that_it_cannot_write_fast_enoug
 fn node_whose_checkpoint_has_no_room_gives_up_history_instead() {
     let mut node = Node::with_little_memory();
     (0..40).for_each(|_| node.write(set("key")));
-    let shortage = Shortage { missing_bytes: 1, is_deleting: false, spares: 0 };
-    node.step(StorageInput::CheckpointFailed(shortage));
+    node.step(StorageInput::CheckpointFailed { is_deleting: false });
     assert!(!node.is_waiting());
     assert_eq!(node.removals.last(), Some(&(node.oldest(), Removal::Gap)));
 }
 
-#[test]
-fn oldest_history_gives_way_to_a_tenth_of_the_disk_and_all_to_a_full_disk() {
+/// A node with three files of undo history, and the size of that.
+fn node_with_history() -> (Node, u64) {
     let mut node = Node::new();
     for _ in 0..3 {
         node.set_and_compact();
         node.step(Input::Snapshot);
         node.commit_checkpoint();
     }
-    let disk_bytes = 10 * node.replica.store_status().undo_bytes - 1;
-    let volume = Volume { total_bytes: disk_bytes, free_bytes: u64::MAX };
-    node.step(StorageInput::Space(DiskSpace {
-        data: volume,
-        log: volume,
-        own_bytes_min: 0,
-        own_bytes_max: 0,
-        retired_bytes: 0,
-        segment_bytes: 1,
-    }));
+    let bytes = node.replica.store_status().undo_bytes;
+    (node, bytes)
+}
+
+fn measured(total_bytes: u64, free_bytes: u64) -> DiskSpace {
+    DiskSpace::empty(Volume { total_bytes, free_bytes })
+}
+
+#[test]
+fn history_takes_a_tenth_of_the_disk_and_nothing_of_a_full_one() {
+    let (mut node, bytes) = node_with_history();
+    node.step(StorageInput::Space(measured(10 * bytes - 1, 1 << 40)));
     node.step(Input::DiskFull(true));
-    assert_eq!(node.removals, [(2, Removal::Space), (4, Removal::Space)]);
+    assert_eq!(node.removals, [(2, Removal::Size), (4, Removal::Space)]);
     assert_eq!((node.oldest(), node.replica.store_status().undo_bytes), (4, 0));
+}
+
+#[test]
+fn history_leaves_a_fifth_of_the_disk_free() {
+    for (free_percent, oldest) in [(21, 1), (19, 4)] {
+        let (mut node, _) = node_with_history();
+        node.step(StorageInput::Space(measured(100 << 30, free_percent << 30)));
+        assert_eq!(node.oldest(), oldest);
+    }
+}
+
+#[test]
+fn history_stays_within_the_quota_unless_it_has_a_size_of_its_own() {
+    for (bytes_max, oldest) in [(None, 2), (Some(1 << 20), 1), (Some(1), 4)] {
+        let (mut node, bytes) = node_with_history();
+        let settings = node.replica.undo_settings().unwrap();
+        node.step(StorageInput::Undo(UndoSettings { bytes_max, ..settings }));
+        node.step(Input::Quota(Some(bytes - 1)));
+        node.wait(Duration::from_secs(1));
+        assert_eq!(node.oldest(), oldest, "with a size of {bytes_max:?}");
+    }
+}
+
+#[test]
+fn full_disk_of_the_log_costs_no_history_on_the_other() {
+    let (mut node, _) = node_with_history();
+    let log = Some(Volume { total_bytes: 1 << 30, free_bytes: 0 });
+    node.step(StorageInput::Space(DiskSpace { log, ..measured(1 << 40, 1 << 40) }));
+    node.step(Input::DiskFull(true));
+    assert_eq!((node.oldest(), node.replica.full_disk()), (1, Some(FullDisk::Log)));
 }

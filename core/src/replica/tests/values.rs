@@ -4,7 +4,6 @@ use super::cluster::{Cluster, SECOND, STEP, compare, large, put};
 use super::*;
 use crate::api::{KeyRange, WatchEvent};
 use crate::bytes::Bytes;
-use crate::replica::storage::Shortage;
 use crate::request::Wait;
 
 #[test]
@@ -93,8 +92,7 @@ fn slow_checkpoint_holds_back_only_puts_and_a_failed_one_holds_back_nothing() {
     let waiting = cluster.submit(0, put("late", "x"));
     cluster.call(0, Write::delete("a".into(), Condition::Any)).unwrap();
     assert_eq!((cluster.reply(waiting), cluster.get(0, "b")), (None, Ok(Some(large("b")))));
-    let shortage = Shortage { missing_bytes: 1, is_deleting: false, spares: 0 };
-    cluster.inputs.push((0, StorageInput::CheckpointFailed(shortage).into()));
+    cluster.inputs.push((0, StorageInput::CheckpointFailed { is_deleting: false }.into()));
     cluster.run(STEP * 8);
     assert!(cluster.reply(waiting).unwrap().is_ok());
     assert!(cluster.nodes[0].0.waits().waited_us[Wait::Checkpoint as usize] > 0);
@@ -110,8 +108,7 @@ fn cluster_with_a_retried_checkpoint() -> Cluster {
 }
 
 fn fail_checkpoint_while_deleting(cluster: &mut Cluster) {
-    let shortage = Shortage { missing_bytes: 1, is_deleting: true, spares: 0 };
-    cluster.inputs.push((0, StorageInput::CheckpointFailed(shortage).into()));
+    cluster.inputs.push((0, StorageInput::CheckpointFailed { is_deleting: true }.into()));
     cluster.run(STEP * 2);
 }
 

@@ -2,13 +2,12 @@
 //! store that it was given, so it never changes the replica's own store.
 
 use crate::blocks::{Corrupt, NoSpace};
-use crate::error::Limit;
 use crate::files::{Directory, File, FileKind};
 use crate::id::Revision;
 use crate::store::Store;
 use crate::store::journal::files::{JournalFiles, Progress};
 use crate::store::journal::format::{ChangeFile, ListWriter, RecordWriter, Span, Table, read_list};
-use crate::store::journal::tables::{ROW_BYTES, Row, Tables};
+use crate::store::journal::tables::{Row, Tables};
 use crate::store::version::Position;
 use crate::time::UnixTime;
 use crate::values::{Collection, Handle, Reference};
@@ -43,36 +42,16 @@ impl Store {
         free_bytes: u64,
     ) -> Result<(), NoSpace> {
         // Neither a rewrite nor an early base may take the space that the rest needs.
-        let room_bytes = free_bytes.saturating_sub(self.checkpoint_bytes()) / 2;
+        let room_bytes = free_bytes.saturating_sub(self.checkpoint_bytes()) / 8 * 7;
         let mut store = self.clone();
         store.values.flush(directory)?;
         store.count_deaths();
-        store.collect_values(room_bytes, directory)?;
-        let wants_base = store.wants_base() && store.base_bytes() <= room_bytes;
+        let rewritten_bytes = store.collect_values(room_bytes, directory)?;
+        let base_bytes = store.base_file_bytes(self.compression());
+        let wants_base = store.wants_base() && rewritten_bytes + base_bytes <= room_bytes;
         store.extend_journal(wants_base || store.needs_base(), directory)?;
         *self = store;
         Ok(())
-    }
-
-    /// About how many bytes the next checkpoint cannot avoid writing.
-    pub fn checkpoint_bytes(&self) -> u64 {
-        let key_bytes =
-            if self.needs_base() { self.base_bytes() } else { self.unjournaled_bytes() };
-        key_bytes + self.values.dirty_bytes()
-    }
-
-    /// The memory of everything that a restart has to read, in bytes. A base takes less than that.
-    pub(crate) fn base_bytes(&self) -> u64 {
-        let rows = self.leases.by_id().len() + self.sessions.len() + self.claims.by_key().len();
-        self.mvcc.live_bytes() as u64 - self.mvcc.live_large_bytes()
-            + self.footprint().history_from(Limit::Memory, self.compact_revision())
-            + rows as u64 * ROW_BYTES
-    }
-
-    /// The memory of the history that no checkpoint has, without its large values.
-    fn unjournaled_bytes(&self) -> u64 {
-        let after = self.journal.files.progress.revision.max(self.mvcc.floor());
-        self.footprint().history_from(Limit::Memory, after)
     }
 
     /// Whether the next checkpoint should write a new base, if the disk has room for it.
@@ -125,32 +104,31 @@ impl Store {
         Collection { purge: self.last_purge.revision, search_bytes, room_bytes, usual_bytes }
     }
 
-    /// Rewrites the value files that are due.
+    /// Rewrites the value files that are due. Returns the length of the new files.
     fn collect_values(
         &mut self,
         room_bytes: u64,
         directory: &mut dyn Directory,
-    ) -> Result<(), NoSpace> {
+    ) -> Result<u64, NoSpace> {
         let collection = self.collection(room_bytes);
         let horizon = self.values.files().horizon();
         let floor = self.mvcc.floor();
         let mut corrupt = Vec::new();
-        let find = |is_selected: &dyn Fn(Handle) -> bool| {
+        let find = |is_selected: &dyn Fn(Handle) -> bool, found: &mut dyn FnMut(Reference)| {
             let in_memory = self.mvcc.references();
-            let mut found = Vec::from_iter(in_memory.filter(|found| is_selected(found.handle)));
+            in_memory.filter(|reference| is_selected(reference.handle)).for_each(&mut *found);
             for changes in self.journal.files.undo_changes(horizon, floor) {
                 let result = read_deaths(&changes.file, |(death, handle)| {
                     if horizon < death && death <= floor && is_selected(handle) {
-                        found.push(Reference { handle, death: Some(death) });
+                        found(Reference { handle, death: Some(death) });
                     }
                 });
                 corrupt.extend(result.is_err().then_some(changes.file.entry.number));
             }
-            found
         };
-        self.values.collect(collection, floor, find, directory)?;
+        let written_bytes = self.values.collect(collection, floor, find, directory)?;
         corrupt.into_iter().for_each(|number| _ = self.mark_corrupt_journal(number));
-        Ok(())
+        Ok(written_bytes)
     }
 
     /// Adds the changes and the rows that the journal lacks, and perhaps a new base.

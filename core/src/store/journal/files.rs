@@ -95,6 +95,11 @@ pub struct StoreFiles {
 }
 
 impl StoreFiles {
+    /// The files of a [received](crate::wal::snapshot::Receiver) snapshot, which has no journal.
+    pub(crate) fn of_values(values: FileSet) -> Self {
+        Self { values, ..Self::default() }
+    }
+
     /// The value files.
     pub fn values(&self) -> &FileSet {
         &self.values

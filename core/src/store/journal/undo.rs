@@ -19,6 +19,8 @@ pub struct UndoSettings {
     /// For how long after it was made a change is kept. A file goes as a whole, so a change can
     /// stay for a sixteenth longer.
     pub retention: Duration,
+    /// The most bytes that it may take, if the operator has chosen that.
+    pub bytes_max: Option<u64>,
     /// What the entries up to this one have compacted is not kept. It is the end of the log when
     /// the undo history was turned on, so that a restart revives nothing that an operator has
     /// removed.
@@ -32,6 +34,8 @@ pub struct UndoSettings {
 pub enum Removal {
     /// The changes are older than the retention.
     Expired,
+    /// The history exceeds its size limit.
+    Size,
     /// The disk is short of space.
     Space,
     /// A file is corrupt or missing.

@@ -1,21 +1,18 @@
 //! The streaming snapshot decoder.
 
 use crate::checksum::crc32;
-use crate::config::{REQUEST_BYTES_CEILING, ValueLimits};
+use crate::config::ValueLimits;
 use crate::files::{Directory, MemoryDirectory};
 use crate::raft::SnapshotMeta;
 use crate::store::Store;
 use crate::store::journal::{LoadError, Manifest};
 use crate::store::state::Builder;
-use crate::values::Values;
+use crate::values::{self, Values};
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{
-    FirstPart, HEADER_BYTES, LENGTH_BYTES, LOCAL_VERSION, MAGIC, SnapshotError, VERSION,
+    FirstPart, HEADER_BYTES, LENGTH_BYTES, LOCAL_VERSION, MAGIC, PART_BYTES_MAX, RECEIVED_VERSION,
+    SnapshotError, VERSION,
 };
-
-/// The maximum size of a part, which can hold two versions of a key. Without it, one flipped bit in
-/// a length could make the decoder buffer the rest of the input.
-const PART_BYTES_MAX: usize = 2 * REQUEST_BYTES_CEILING + (1 << 20);
 
 /// Builds a store incrementally from snapshot chunks. Apart from the store, it buffers only the
 /// current incomplete part.
@@ -29,9 +26,19 @@ pub struct Decoder {
     decoded: Option<Decoded>,
     /// Whether only the first part is decoded.
     skips_data: bool,
-    /// Whether the snapshot may be a local one or, after the header, whether it is.
-    is_local: bool,
+    /// Whether the snapshot may be of the kinds that list a node's own files.
+    is_for_node: bool,
+    /// What the header says.
+    kind: Kind,
     limits: ValueLimits,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Kind {
+    #[default]
+    Whole,
+    Local,
+    Received,
 }
 
 /// The state decoded so far.
@@ -41,6 +48,8 @@ struct Decoded {
     store: Builder,
     /// The files of a local snapshot, once its second part is decoded.
     manifest: Option<Manifest>,
+    /// Those of a received one, once its end is decoded.
+    value_files: Option<values::Manifest>,
 }
 
 /// What the decoder expects next.
@@ -49,20 +58,23 @@ enum Next {
     #[default]
     Header,
     Part,
+    /// The list of files that follows the parts of a received snapshot.
+    ValueFiles,
     Checksum,
 }
 
 impl Decoder {
-    /// A decoder for a snapshot in a node's own directory, which may be a local one. The store gets
+    /// A decoder for a snapshot in a node's own directory, which may be of any kind. The store gets
     /// these `limits`. It must end with [`Decoder::finish_in`].
     pub fn for_node(limits: ValueLimits) -> Self {
-        Self { is_local: true, limits, ..Self::default() }
+        Self { is_for_node: true, limits, ..Self::default() }
     }
 
     /// The store so far, for [`Values::spill`](crate::values::Values::spill). `None` before the
-    /// first part, and for a local snapshot, whose large values are in files already.
+    /// first part, and unless the snapshot is a whole one. The others have their values in files.
     pub fn store_mut(&mut self) -> Option<&mut Store> {
-        self.decoded.as_mut().filter(|_| !self.is_local).map(|decoded| decoded.store.store_mut())
+        let decoded = self.decoded.as_mut().filter(|_| self.kind == Kind::Whole)?;
+        Some(decoded.store.store_mut())
     }
 
     /// A decoder that verifies the metadata and the checksum, and leaves the store empty.
@@ -85,15 +97,18 @@ impl Decoder {
         self.rest.extend_from_slice(bytes);
         let mut consumed = 0;
         if self.next == Next::Header {
-            let Some(header) = self.rest.first_chunk() else { return Ok(()) };
-            self.is_local &= header.strip_prefix(MAGIC) == Some(&[LOCAL_VERSION]);
-            if !self.is_local {
-                check_header(header)?;
-            }
+            let Some(header) = self.rest.first_chunk::<HEADER_BYTES>() else { return Ok(()) };
+            self.kind = match header.strip_prefix(MAGIC) {
+                Some([VERSION]) => Kind::Whole,
+                Some([LOCAL_VERSION]) if self.is_for_node => Kind::Local,
+                Some([RECEIVED_VERSION]) if self.is_for_node => Kind::Received,
+                Some([version]) => return Err(SnapshotError::Version(*version)),
+                _ => return Err(SnapshotError::NotASnapshot),
+            };
             self.next = Next::Part;
             consumed = HEADER_BYTES;
         }
-        while self.next == Next::Part
+        while matches!(self.next, Next::Part | Next::ValueFiles)
             && let Some((length, rest)) = self.rest[consumed..].split_first_chunk()
         {
             let length = u32::from_le_bytes(*length) as usize;
@@ -102,13 +117,22 @@ impl Decoder {
             }
             let Some(part) = rest.get(..length) else { break };
             let is_skipped = self.skips_data && self.decoded.is_some();
-            if length == 0 {
+            if self.next == Next::ValueFiles {
+                let (Ok((files, [])), Some(decoded)) =
+                    (postcard::take_from_bytes(part), &mut self.decoded)
+                else {
+                    return Err(SnapshotError::Corrupt);
+                };
+                decoded.value_files = Some(files);
                 self.next = Next::Checksum;
+            } else if length == 0 {
+                let has_files = self.kind == Kind::Received;
+                self.next = if has_files { Next::ValueFiles } else { Next::Checksum };
             } else if !is_skipped {
                 let is_valid = match &mut self.decoded {
-                    Some(decoded) => decoded.push(part, self.is_local),
+                    Some(decoded) => decoded.push(part, self.kind == Kind::Local),
                     None => {
-                        self.decoded = Decoded::new(part, self.limits);
+                        self.decoded = Decoded::new(part, self.limits, self.kind);
                         self.decoded.is_some()
                     }
                 };
@@ -147,9 +171,13 @@ impl Decoder {
     ) -> Result<Snapshot, SnapshotError> {
         match (self.next, self.decoded) {
             (Next::Header, _) => Err(SnapshotError::NotASnapshot),
-            (Next::Checksum, Some(Decoded { meta, store, manifest }))
-                if self.rest == self.crc.to_le_bytes() && manifest.is_some() == self.is_local =>
+            (Next::Checksum, Some(Decoded { meta, mut store, manifest, value_files }))
+                if self.rest == self.crc.to_le_bytes()
+                    && manifest.is_some() == (self.kind == Kind::Local) =>
             {
+                if value_files.is_some_and(|files| !store.open_value_files(&files, directory)) {
+                    return Err(SnapshotError::Corrupt);
+                }
                 let mut store = store.finish();
                 let loaded = manifest.map(|files| store.load_files(&files, directory, proceed));
                 match loaded.unwrap_or(Ok(())) {
@@ -159,27 +187,22 @@ impl Decoder {
                     Err(LoadError::Interrupted) => Err(SnapshotError::Interrupted),
                 }
             }
-            (Next::Part | Next::Checksum, _) => Err(SnapshotError::Corrupt),
+            (Next::Part | Next::ValueFiles | Next::Checksum, _) => Err(SnapshotError::Corrupt),
         }
-    }
-}
-
-fn check_header(header: &[u8; HEADER_BYTES]) -> Result<(), SnapshotError> {
-    match header.strip_prefix(MAGIC) {
-        Some([VERSION]) => Ok(()),
-        Some([version]) => Err(SnapshotError::Version(*version)),
-        _ => Err(SnapshotError::NotASnapshot),
     }
 }
 
 impl Decoded {
     /// Decodes the first part. Returns `None` if it is malformed.
-    fn new(part: &[u8], limits: ValueLimits) -> Option<Self> {
+    fn new(part: &[u8], limits: ValueLimits, kind: Kind) -> Option<Self> {
         let Ok((FirstPart { meta, header }, [])) = postcard::take_from_bytes(part) else {
             return None;
         };
-        let store = Builder::new(header, Values::new(limits, meta.last.index))?;
-        Some(Self { meta, store, manifest: None })
+        let mut store = Builder::new(header, Values::new(limits, meta.last.index))?;
+        if kind == Kind::Received {
+            store.expect_handles();
+        }
+        Some(Self { meta, store, manifest: None, value_files: None })
     }
 
     /// Adds a later part. Returns `false` if it is malformed or out of order.

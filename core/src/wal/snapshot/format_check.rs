@@ -2,7 +2,7 @@
 
 use crate::checksum::crc32;
 use crate::wal::Unsupported;
-use crate::wal::snapshot::{HEADER_BYTES, LOCAL_VERSION, MAGIC, VERSION};
+use crate::wal::snapshot::{HEADER_BYTES, MAGIC, RECEIVED_VERSION, VERSION};
 
 /// The CRC-32 of any bytes that end with their own CRC-32.
 const CRC_RESIDUE: u32 = 0x2144_df1c;
@@ -25,7 +25,7 @@ impl FormatCheck {
     /// Returns the snapshot's format if it is intact, and `None` if it is corrupt.
     pub fn finish(self) -> Option<Unsupported> {
         let found = *self.header.strip_prefix(MAGIC)?.first()?;
-        let supported = found.clamp(VERSION, LOCAL_VERSION).into();
+        let supported = found.clamp(VERSION, RECEIVED_VERSION).into();
         let unsupported = Unsupported { found: found.into(), supported };
         (self.crc == CRC_RESIDUE).then_some(unsupported)
     }

@@ -23,6 +23,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use raft_kv_core::api::{Backups, Caller};
 use raft_kv_core::error::Error;
+use raft_kv_core::error::Limit;
 use raft_kv_core::fair::Purpose;
 use raft_kv_core::raft::RoleName;
 use raft_kv_core::request::{Reply, Request, Status};
@@ -250,6 +251,7 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
         ("raft_kv_keys", "The number of keys.", status.keys),
         ("raft_kv_store_bytes", "The size of the store, with its history.", store.bytes),
         ("raft_kv_store_used_bytes", "The size that counts against the quota.", store.used_bytes),
+        ("raft_kv_store_file_bytes", "What the current data needs of files.", store.stored_bytes),
         ("raft_kv_revision", "The current revision.", store.revision.0),
         ("raft_kv_compact_revision", "The oldest readable revision.", store.compact_revision.0),
         ("raft_kv_undo_oldest_revision", "How far back undo reaches.", store.oldest_revision.0),
@@ -269,6 +271,15 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
     ] {
         out.gauge(name, help, value)?;
     }
+    let oldest_time = Some(store.oldest_time).filter(|time| time.0 > 0);
+    let oldest_time = oldest_time.map(|time| (Vec::new(), time.0 as f64 / 1e6));
+    let help = "The time of the revision to which undo reaches back.";
+    out.gauges("raft_kv_undo_oldest_timestamp_seconds", help, oldest_time)?;
+    let limits = [("quota", Limit::Quota), ("memory", Limit::Memory), ("disk", Limit::Disk)];
+    let limits = limits.map(|(name, limit)| {
+        (vec![("limit", name.to_owned())], f64::from(limit == store.nearest_limit))
+    });
+    out.gauges("raft_kv_store_nearest_limit", "1 for the limit that is used most.", limits)?;
     let help = "Times that the capacity forced out history before its retention ended.";
     out.counters("raft_kv_history_evictions_total", help, [(Vec::new(), store.history_evictions)])?;
     let help = "Values that were read from a file for clients.";
@@ -289,7 +300,7 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
     let quota = store.quota_bytes.map(|bytes| (Vec::new(), bytes as f64));
     out.gauges("raft_kv_store_quota_bytes", "The smaller of the quota and the capacity.", quota)?;
     let capacity = store.capacity_bytes.map(|bytes| (Vec::new(), bytes as f64));
-    out.gauges("raft_kv_store_capacity_bytes", "What the nodes can hold.", capacity)
+    out.gauges("raft_kv_store_capacity_bytes", "What the nodes' disks can hold.", capacity)
 }
 
 fn activity(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {

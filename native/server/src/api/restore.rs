@@ -54,7 +54,13 @@ pub(super) async fn step(api: &Api, step: RestoreStep) -> Result<(), RestoreRefu
     let discarded =
         || RestoreRefusal::NotYet(format!("node {node} lacks the backup, and its log says why"));
     match step {
-        RestoreStep::Check(plan) => check(api, &status, &plan).await,
+        RestoreStep::Check(plan) => {
+            check(api, &status, &plan).await?;
+            let checked =
+                spawn_blocking(move || upload::check_space(&dir, plan.needed_bytes)).await;
+            let refusal = |reason| RestoreRefusal::Impossible(format!("on node {node}, {reason}"));
+            checked.unwrap_or(Ok(())).map_err(refusal)
+        }
         RestoreStep::Upload { offset, data } => {
             let written = spawn_blocking(move || upload::write(&dir, offset, &data)).await;
             written.unwrap_or_else(|error| Err(error.into())).map_err(|error| {

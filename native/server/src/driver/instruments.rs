@@ -339,8 +339,8 @@ impl Interval {
             commit_index: status.commit_index,
             keys: status.keys,
             store_bytes: status.store.bytes,
-            used_bytes: status.store.used_bytes,
-            quota_bytes: status.store.quota_bytes,
+            used_bytes: status.store.nearest_used_bytes(),
+            limit: status.store.limit_bytes().map(|bytes| (status.store.nearest_limit, bytes)),
         })
     }
 }

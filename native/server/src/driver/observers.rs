@@ -109,6 +109,7 @@ mod tests {
 
     fn report(at: Instant) -> StatusReport {
         let status = Status {
+            full_disk: None,
             node: NodeId(1),
             role: RoleName::Follower,
             term: Term(0),

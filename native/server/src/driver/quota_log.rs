@@ -1,9 +1,12 @@
-//! Warnings about the quota and the capacity.
+//! Warnings about the quota, the capacity and full disks.
 
 use crate::budget::MemoryBudget;
 use crate::settings::Settings;
+use crate::storage::system::old_copies;
 use crate::throttle::Throttle;
-use raft_kv_core::request::StoreStatus;
+use raft_kv_core::error::Limit;
+use raft_kv_core::request::{FullDisk, StoreStatus};
+use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 /// Logs when the cluster's limits are below this node's, when the capacity forces out history, and
@@ -17,6 +20,9 @@ pub(super) struct QuotaLog {
     throttle: Throttle,
     evictions: u64,
     eviction_throttle: Throttle,
+    /// The disk that was last reported as full.
+    full_disk: Option<FullDisk>,
+    disk_throttle: Throttle,
 }
 
 impl QuotaLog {
@@ -29,11 +35,11 @@ impl QuotaLog {
     ) {
         let Some(capacity) = store.capacity_bytes else { return };
         let Some(memory) = store.memory_limit_bytes else { return };
-        let own = settings.capacity_bytes.min(settings.limit_bytes());
+        let own = settings.capacity_bytes;
         if self.capacity.replace(memory) != Some(memory) && memory < own {
             info!(
-                "the cluster's capacity is {memory} bytes, less than this node's; it rises once \
-                 every member has connected with more memory, and has the disk space"
+                "the cluster's memory limit is {memory} bytes, less than this node's; it rises \
+                 once every member has connected with more memory"
             );
         }
         if std::mem::replace(&mut self.quota, store.quota_bytes) != store.quota_bytes
@@ -49,11 +55,12 @@ impl QuotaLog {
             && std::mem::replace(&mut self.evictions, store.history_evictions) < self.evictions
             && self.eviction_throttle.allows()
         {
+            let limit = store.evicting_limit();
             warn!(
-                "the capacity has forced out history older than {} s, so paged lists and resumed \
-                 watches may fail as compacted; give every node more memory or disk space, or \
-                 check {}, which has sent this node the most",
+                "the {limit} has forced out history older than {} s, so paged lists and resumed \
+                 watches may fail as compacted; {}, or check {}, which has sent this node the most",
                 seconds + 1,
+                limit.remedy(),
                 budget.largest_sender()
             );
         }
@@ -70,8 +77,44 @@ impl QuotaLog {
                 limit.remedy(),
                 budget.largest_sender()
             );
+            if limit == Limit::Disk {
+                name_old_copies(settings);
+            }
         } else {
             info!("alarm NOSPACE cleared: the store is below its {limit} of {bytes} bytes");
         }
     }
+
+    /// Logs which disk has become full, or that it has space again.
+    pub(super) fn update_disk(&mut self, full_disk: Option<FullDisk>, settings: &Settings) {
+        if full_disk == self.full_disk || (full_disk.is_some() && !self.disk_throttle.allows()) {
+            return;
+        }
+        self.full_disk = full_disk;
+        match full_disk {
+            Some(FullDisk::Data) => {
+                warn!(
+                    "the disk of the data directory {} is full; if that is so on a majority, only \
+                     deletes are accepted; delete keys, free some space, or enlarge the disk",
+                    settings.options.data_dir.display()
+                );
+                name_old_copies(settings);
+            }
+            Some(FullDisk::Log) => warn!(
+                "the disk of --wal-dir is full, so the node takes no writes until a checkpoint has \
+                 freed some of its log; free some space, or enlarge that disk"
+            ),
+            None => info!("the disk has space again"),
+        }
+    }
+}
+
+/// Warns of the old copies of the data that take space on the node's disk, if there are any.
+fn name_old_copies(settings: &Settings) {
+    let data_dir = settings.options.data_dir.clone();
+    spawn_blocking(move || {
+        if let Some(advice) = old_copies::advice(&data_dir) {
+            warn!("{advice}");
+        }
+    });
 }

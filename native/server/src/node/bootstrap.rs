@@ -103,14 +103,17 @@ pub(super) async fn bootstrap(
     superseded::check(&options.data_dir)?;
     diverged::check(&options.data_dir)?;
     check_replaced(options, connect).await?;
-    let (mut is_forced, mut wal_dir) = (false, None);
+    let mut is_forced = false;
+    let wal_dir = options.wal_dir.clone();
+    if let BootstrapMode::ByAddress(initial) = &options.mode
+        && etcd_directory::needs_conversion(&options.data_dir)
+    {
+        let progress = standby.begin("converting the data of etcd")?;
+        etcd_directory::convert(options, initial, &progress)?;
+    }
+    wal_dir.iter().try_for_each(|dir| wal_dir::follow(&options.data_dir, dir))?;
     if let BootstrapMode::ByAddress(initial) = &options.mode {
-        if etcd_directory::needs_conversion(&options.data_dir) {
-            let progress = standby.begin("converting the data of etcd")?;
-            etcd_directory::convert(options, initial, &progress)?;
-        }
-        (is_forced, wal_dir) = (initial.is_forced, initial.wal_dir.clone());
-        wal_dir.iter().try_for_each(|it| wal_dir::follow(&options.data_dir, it))?;
+        is_forced = initial.is_forced;
         if is_forced && data_loss.is_none() {
             force::new_cluster(options, initial.is_address_given, connect, standby).await?;
         }

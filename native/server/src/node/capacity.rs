@@ -1,19 +1,22 @@
-//! Measures the disk, at startup and while the node runs. The replica's storage divides it.
+//! Measures the disks and the memory limit, at startup and while the node runs. The replica's
+//! storage divides the disks.
 
 use crate::metrics::Metrics;
 use crate::node::resources::MemoryPlan;
 use crate::options::NodeOptions;
+use crate::settings::Settings;
 use crate::storage::files::layout;
 use crate::storage::log::old_entries::OldEntries;
 use crate::storage::reports::Reports;
-use crate::storage::system::limits::measure_disks;
+use crate::storage::system::limits::{measure_disks, memory_bytes};
+use crate::transport::Transport;
 use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::warn;
+use tracing::info;
 
 /// The time between two measurements of the disk space. The undo history can have thousands of
 /// files, so it grows to a multiple of the time that one takes.
@@ -21,31 +24,39 @@ const DISK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const DISK_INTERVAL_MAX: Duration = Duration::from_secs(3);
 const PAUSE_FACTOR: u32 = 50;
 
+/// The time between two readings of the memory limit.
+const MEMORY_INTERVAL: Duration = Duration::from_secs(2);
+
 /// What is assumed where a file system reports no size: etcd's suggested maximum.
-const UNKNOWN_DISK: DiskCapacity = DiskCapacity { size: 8 << 30, available: 8 << 30 };
+const UNKNOWN_DISK_BYTES: u64 = 8 << 30;
 
 /// What a node can hold when it starts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Own {
     /// Its capacity in bytes, without large values.
     pub(super) memory_bytes: u64,
-    /// With them. Its limit follows the size of the disk and not the free space, because a voter
-    /// that starts on a full disk must not lower the limit of the others.
-    pub(super) disk: DiskCapacity,
+    /// What the data could take on its disk, if that had no other files.
+    pub(super) disk_bytes: u64,
+    /// Whether that follows from a measurement.
+    is_measured: bool,
 }
 
 impl Own {
     pub(super) fn measure(plan: MemoryPlan, options: &NodeOptions) -> Self {
         if let Some(bytes) = options.capacity_bytes {
-            return Self {
-                memory_bytes: bytes,
-                disk: DiskCapacity { size: bytes, available: bytes },
-            };
+            return Self { memory_bytes: bytes, disk_bytes: bytes, is_measured: false };
         }
-        let path = layout::member(&options.data_dir);
-        let space = measure_disks(&path, 0);
-        let disk = space.map_or(UNKNOWN_DISK, |space| space.capacity());
-        Self { memory_bytes: plan.capacity_bytes().min(disk.size), disk }
+        let space = measure_disks(&layout::member(&options.data_dir), 0);
+        Self {
+            memory_bytes: plan.capacity_bytes(),
+            disk_bytes: space.map_or(UNKNOWN_DISK_BYTES, |space| space.data_bytes_max()),
+            is_measured: space.is_some(),
+        }
+    }
+
+    /// What to tell the replica about the disk, in addition to the measurements.
+    pub(super) fn stated_capacity(self) -> StorageInput {
+        StorageInput::Capacity((!self.is_measured).then_some(DiskCapacity::of(self.disk_bytes)))
     }
 }
 
@@ -57,35 +68,49 @@ pub(super) struct DiskMeter {
 }
 
 impl DiskMeter {
-    /// Measures the disks forever, and reports each measurement. Warns when they can hold less than
-    /// the node's `memory_bytes`. Another thread measures, because a hung disk must not stop the
-    /// driver.
-    pub(super) async fn run(self, memory_bytes: u64, metrics: Arc<Metrics>, reports: Reports) {
+    /// Measures the disks forever, and reports each measurement. Another thread measures, because a
+    /// hung disk must not stop the driver.
+    pub(super) async fn run(self, metrics: Arc<Metrics>, reports: Reports) {
         let meter = Arc::new(self);
-        let mut was_short = false;
         loop {
             let meter = meter.clone();
             let measure = move || measure_disks(&meter.path, meter.old_entries.retired_bytes());
             let started_at = Instant::now();
             let space = spawn_blocking(measure).await.ok().flatten();
-            let free_bytes = space.map(|space| space.data.free_bytes.min(space.log.free_bytes));
-            metrics.disk_free_bytes.send_replace(free_bytes);
+            let volumes =
+                space.into_iter().flat_map(|space| space.log.into_iter().chain([space.data]));
+            metrics.disk_free_bytes.send_replace(volumes.map(|volume| volume.free_bytes).min());
             if let Some(space) = space {
                 reports.send(StorageInput::Space(space));
-                let capacity = space.capacity().available;
-                // The margin keeps a disk near the threshold from repeating the warning.
-                let is_short =
-                    capacity < if was_short { memory_bytes } else { memory_bytes / 16 * 15 };
-                if is_short && !was_short {
-                    warn!(
-                        "the disk has space for a capacity of only {capacity} bytes, which applies \
-                         if a majority has no more; free some space, or enlarge the disk"
-                    );
-                }
-                was_short = is_short;
             }
             let pause = started_at.elapsed() * PAUSE_FACTOR;
             sleep(pause.clamp(DISK_INTERVAL_MIN, DISK_INTERVAL_MAX)).await;
+        }
+    }
+}
+
+/// Lets the node's capacity follow its memory limit, as when a pod is resized in place. The shares
+/// of the clients, the log and the cache stay as they were at the start.
+pub(super) async fn follow_memory(settings: Arc<Settings>, transport: Arc<Transport>) {
+    let NodeOptions { request_bytes_max, txn_ops_max, .. } = settings.options;
+    if settings.options.capacity_bytes.or(settings.options.memory_bytes).is_some() {
+        return;
+    }
+    let mut capacity_bytes = settings.capacity_bytes;
+    loop {
+        sleep(MEMORY_INTERVAL).await;
+        let Some(memory) = memory_bytes(request_bytes_max) else { continue };
+        let Ok(plan) = MemoryPlan::for_requests(memory, request_bytes_max, txn_ops_max) else {
+            continue;
+        };
+        if plan.capacity_bytes() != capacity_bytes {
+            capacity_bytes = plan.capacity_bytes();
+            info!(
+                "the node may now use {} MiB of memory, so its keys may take {} MiB",
+                memory >> 20,
+                capacity_bytes >> 20
+            );
+            transport.set_capacity(capacity_bytes);
         }
     }
 }

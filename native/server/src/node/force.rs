@@ -15,12 +15,14 @@ use crate::options::NodeOptions;
 use crate::storage::startup::forced;
 use crate::storage::startup::labels::Labels;
 use crate::storage::startup::recovery::{self, Content};
-use crate::storage::transfer::{export, replace};
+use crate::storage::transfer::{export, import, replace};
 use futures_util::future::join_all;
 use raft_kv_backup::{Checksum, REVISION_BUMP, numbered_members};
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::Configuration;
+use raft_kv_core::replica::storage::LOG_BYTES;
+use std::path::PathBuf;
 use tracing::warn;
 
 /// Makes the node of `options` the only member of a new cluster, unless there is no need to.
@@ -77,6 +79,8 @@ pub(super) async fn new_cluster(
         .restore(seed, &numbered_members(&addresses), options.cluster_id(&addresses), REVISION_BUMP)
         .ok_or_else(|| NodeError::other("the revision is too high to be raised".to_owned()))?;
     let cluster = restored.id;
+    let check_log = |wal_dir: &PathBuf| import::check_space(wal_dir, LOG_BYTES);
+    options.wal_dir.iter().try_for_each(check_log).map_err(NodeError::other)?;
     let aside = replace::replace(dir, restored, NodeId(1), &progress)?;
     warn!(
         "--force-new-cluster: this member is now the only one of cluster {cluster}, with its data \

@@ -7,6 +7,7 @@ use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
 /// Progress is reported once it amounts to this many bytes, because each report wakes the driver.
 const REPORT_BYTES: u64 = 256 << 10;
@@ -41,7 +42,8 @@ impl Clones {
         let mut handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
         handles.retain(|(_, flag)| flag.strong_count() > 0);
         handles.push((holder, Arc::downgrade(&is_costly)));
-        CloneHandle { progress: self.progress(holder), is_costly }
+        let advanced_at = Mutex::new(Instant::now());
+        CloneHandle { progress: self.progress(holder), is_costly, advanced_at }
     }
 
     /// Executes [`Hurry`](raft_kv_core::replica::storage::StorageTask::Hurry).
@@ -81,18 +83,32 @@ impl Progress {
     }
 }
 
+/// For how long writes may wait for a follower or a backup's client that takes nothing.
+const STALL_MAX: Duration = Duration::from_secs(1);
+
 /// Accompanies the clone of a transfer or a backup. The log may wait until this is dropped, so its
-/// holder must wait for nothing but the disk once the clone [is costly](CloneHandle::is_costly).
+/// holder should wait for nothing but the disk once the clone [is costly](CloneHandle::is_costly).
 #[derive(Debug)]
 pub(crate) struct CloneHandle {
     progress: Progress,
     is_costly: Arc<AtomicBool>,
+    advanced_at: Mutex<Instant>,
 }
 
 impl CloneHandle {
     /// See [`Progress::advance`].
     pub(crate) fn advance(&self, bytes: usize) -> bool {
+        *self.advanced_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
         self.progress.advance(bytes)
+    }
+
+    /// Whether writes are waiting, and the holder has made no progress for a while. One that has no
+    /// room for a temporary file keeps its clone until then.
+    pub(crate) fn holds_up_writes(&self) -> bool {
+        let advanced_at = *self.advanced_at.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_costly()
+            && self.progress.has_waiting_writes.load(Ordering::Relaxed)
+            && advanced_at.elapsed() >= STALL_MAX
     }
 
     /// Whether so much has been logged that the clone should be dropped as soon as possible.

@@ -11,8 +11,10 @@ pub(crate) mod layout;
 pub(super) mod name;
 pub(crate) mod node_history;
 pub(crate) mod reads;
+pub(crate) mod reserve;
 pub(crate) mod undo;
 
+use raft_kv_core::config::ValueLimits;
 use std::time::Duration;
 
 /// How much of a large file is written per fsync. That takes a disk a few milliseconds, which is
@@ -21,3 +23,9 @@ pub(super) const SYNC_BYTES: usize = 1 << 20;
 
 /// The pause before a write is repeated that has failed on a full disk.
 pub(super) const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
+
+/// How the values of a snapshot are stored while it is received or imported. The node's memory plan
+/// has no share for them, so they are flushed in small files.
+pub(super) fn received_value_limits() -> ValueLimits {
+    ValueLimits { dirty_bytes_max: 16 << 20, ..ValueLimits::default() }
+}

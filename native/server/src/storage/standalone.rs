@@ -94,7 +94,7 @@ impl StandaloneStorage {
                 Ok(StorageInput::CheckpointPrepared) => {
                     self.writer.execute(StorageTask::CommitCheckpoint);
                 }
-                Ok(StorageInput::CheckpointFailed(_)) => {
+                Ok(StorageInput::CheckpointFailed { .. }) => {
                     self.writer.execute(StorageTask::RetryCheckpoint);
                 }
                 Ok(StorageInput::CheckpointSkipped) => self.write(write.clone())?,
@@ -112,7 +112,7 @@ impl StandaloneStorage {
     pub fn discard_checkpoint(&mut self) -> Result<(), NodeError> {
         loop {
             match self.reports.recv_timeout(FAILURE_POLL_INTERVAL) {
-                Ok(StorageInput::CheckpointPrepared | StorageInput::CheckpointFailed(_)) => {
+                Ok(StorageInput::CheckpointPrepared | StorageInput::CheckpointFailed { .. }) => {
                     self.writer.execute(StorageTask::DiscardCheckpoint);
                     return Ok(());
                 }

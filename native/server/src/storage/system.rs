@@ -2,4 +2,5 @@
 //! reading files.
 
 pub(crate) mod limits;
+pub(crate) mod old_copies;
 pub(crate) mod process;

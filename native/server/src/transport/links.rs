@@ -17,6 +17,7 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::link::{self, ConnectionId, Failure, Links, Output};
+use raft_kv_core::replica::Input;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wire::{Frame, PACKET_BYTES_MAX, PeerId};
 use raft_kv_net::clock::Clock;
@@ -125,6 +126,15 @@ impl Transport {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells the replica and all future peers that this node's memory can now hold `bytes`.
+    pub(crate) fn set_capacity(&self, bytes: u64) {
+        let State { links, inputs, .. } = &mut *self.lock();
+        links.set_capacity(bytes);
+        let identity = &self.settings.identity;
+        inputs.push(Inbound::Peer(Input::Capacity(identity.node, identity.incarnation, bytes)));
+        self.changed.notify_one();
     }
 
     /// Reads the links, from any thread.

@@ -158,6 +158,12 @@ pub(super) static TABLE: &[Row] = &[
         note: "Only in raft-kv: how long compacted changes stay on disk. The default is 24h",
     },
     Row {
+        flags: "undo-size=",
+        treatment: Applied,
+        note: "Only in raft-kv: how much disk space they may take. The default is the quota, or a \
+               tenth of the disk if that is less",
+    },
+    Row {
         flags: "cache-size=",
         treatment: Applied,
         note: "Only in raft-kv: the memory for caching values. The default is at most 128MiB",

@@ -3,6 +3,7 @@
 use super::node_history::{NodeHistories, ProcessHistory};
 use super::roles::Lane;
 use super::window::Window;
+use raft_kv_core::error::Limit;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::node_history::{Latency, NodeEvent, Sample};
@@ -53,10 +54,10 @@ pub struct Load {
     pub slowest_disk: NodeId,
     /// The number of keys.
     pub keys: u64,
-    /// The size that counts against the quota.
+    /// The size that counts against the store's nearest limit.
     pub used_bytes: u64,
-    /// The quota, if there is one.
-    pub quota_bytes: Option<u64>,
+    /// That limit with its size in bytes, if there is one.
+    pub limit: Option<(Limit, u64)>,
     commit_index: Option<u64>,
 }
 
@@ -140,7 +141,7 @@ impl Load {
         // The most up-to-date node describes the store: a stale one still counts deleted keys.
         if self.commit_index <= Some(sample.commit_index.0) {
             Sample { keys: self.keys, used_bytes: self.used_bytes, .. } = *sample;
-            self.quota_bytes = sample.quota_bytes;
+            self.limit = sample.limit;
             self.commit_index =
                 self.commit_index.max(is_commit_known.then_some(sample.commit_index.0));
         }

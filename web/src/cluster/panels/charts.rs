@@ -71,9 +71,9 @@ impl Metric {
                 [latency.p50_us, latency.p99_us].map(|us| Some(us as f64 / 1_000.0))
             }),
             Self::Size => {
-                // A distant quota would flatten the line.
-                let quota = load.quota_bytes.filter(|quota| load.used_bytes >= quota / 10);
-                [Some(load.used_bytes as f64), quota.map(|quota| quota as f64)]
+                // A distant limit would flatten the line.
+                let limit = load.limit.filter(|(_, bytes)| load.used_bytes >= bytes / 10);
+                [Some(load.used_bytes as f64), limit.map(|(_, bytes)| bytes as f64)]
             }
         }
     }
@@ -103,7 +103,7 @@ impl Metric {
             VNode::new("b").text(value.map_or("–".to_owned(), |value| self.format(value)))
         };
         let [primary, secondary] = self.values(load).map(figure);
-        match (self, load.quota_bytes) {
+        match (self, load.limit) {
             (Self::Reads, _) if let Some(node) = load.missing.filter(|_| load.samples > 0) => {
                 vec![VNode::new("span").text(format!("without node {node}")), secondary]
             }
@@ -112,9 +112,9 @@ impl Metric {
                 let legend = |name| VNode::of("span", name).text(name);
                 vec![legend("p50"), primary, legend("p99"), secondary]
             }
-            (Self::Size, Some(quota)) => {
-                let share = decimal(100.0 * load.used_bytes as f64 / quota.max(1) as f64, 1);
-                let text = format!("{share} % of the {} quota", format::bytes(quota as f64));
+            (Self::Size, Some((limit, bytes))) => {
+                let share = decimal(100.0 * load.used_bytes as f64 / bytes.max(1) as f64, 1);
+                let text = format!("{share} % of the {} {limit}", format::bytes(bytes as f64));
                 vec![VNode::new("span").text(text), primary]
             }
             _ => vec![primary],

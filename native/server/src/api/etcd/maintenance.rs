@@ -33,7 +33,7 @@ impl Maintenance for Backend {
             header: self.header(status.store.revision),
             version: self.api.settings.options.etcd_version.clone(),
             db_size: status.store.database_bytes().cast_signed(),
-            db_size_in_use: status.store.used_bytes.max(1).cast_signed(),
+            db_size_in_use: status.store.database_bytes().cast_signed(),
             leader: status.leader.map_or(0, |leader| leader.0),
             raft_index: status.commit_index.0,
             raft_term: status.term.0,

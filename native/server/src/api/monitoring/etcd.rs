@@ -56,8 +56,6 @@ fn state(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     let Status { store, commit_index, applied_index, .. } = status;
     let is_leader = status.role == RoleName::Leader;
     let is_learner = status.configuration.learners.contains_key(&status.node);
-    // etcd's two sizes differ by the free pages of its file. This store has none, so the alert on
-    // their ratio must not ask for a defragmentation.
     let (size, size_help) = (store.database_bytes(), "The size of the store, with its history.");
     for (name, help, value) in [
         ("etcd_server_is_leader", "Whether the node leads.", is_leader.into()),

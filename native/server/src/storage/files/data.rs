@@ -15,6 +15,7 @@ use crate::storage::files::SYNC_BYTES;
 use crate::storage::files::datadir::{DataDir, create_private, is_full, sync_directory};
 use crate::storage::files::name::{Name, file_name, own_files};
 use crate::storage::files::reads::{Reads, is_missing, repeat_offline};
+use crate::storage::files::reserve::{Backed, Reserve};
 use raft_kv_backup::Scratch;
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, ReadFault, Sink};
 use raft_kv_core::files::{Directory, FileId, FileKind, SharedFile};
@@ -186,7 +187,16 @@ pub(in crate::storage) trait Explain: Directory {
 impl DataFiles {
     /// Lists the files of a directory that has just been recovered.
     pub(in crate::storage) fn new(dir: &Arc<DataDir>, reads: Arc<Reads>) -> io::Result<Self> {
-        let open = Arc::new(OpenFiles { reads: Some(reads), ..OpenFiles::default() });
+        Self::list(dir, Some(reads))
+    }
+
+    /// The same for a directory that no node is running on.
+    pub(in crate::storage) fn offline(dir: &Arc<DataDir>) -> io::Result<Self> {
+        Self::list(dir, None)
+    }
+
+    fn list(dir: &Arc<DataDir>, reads: Option<Arc<Reads>>) -> io::Result<Self> {
+        let open = Arc::new(OpenFiles { reads, ..OpenFiles::default() });
         let mut files = BTreeMap::new();
         for (name, path) in own_files(dir.path())? {
             if let Name::File(FileId { number, .. }) = name {
@@ -253,7 +263,7 @@ impl DataFiles {
     /// The directory for one checkpoint or load. `on_written` gets the length of each block, and
     /// returns whether a write is waiting for it.
     pub(crate) fn directory<F: FnMut(usize) -> bool>(&self, on_written: F) -> Running<'_, F> {
-        Running { files: self, on_written, failure: None }
+        Running { files: self, reserve: None, on_written, failure: None }
     }
 
     /// Creates an empty file with a new number.
@@ -278,11 +288,17 @@ pub(crate) fn corruption_in(error: &io::Error) -> Option<CorruptFile> {
 /// Reads and creates a running node's files, and remembers why that has failed.
 pub(crate) struct Running<'a, F> {
     files: &'a DataFiles,
+    reserve: Option<&'a Reserve>,
     on_written: F,
     failure: Option<io::Error>,
 }
 
-impl<F: FnMut(usize) -> bool> Running<'_, F> {
+impl<'a, F: FnMut(usize) -> bool> Running<'a, F> {
+    /// Lets the new files have the space of `reserve`, if the disk is full.
+    pub(in crate::storage) fn backed_by(self, reserve: &'a Reserve) -> Self {
+        Self { reserve: Some(reserve), ..self }
+    }
+
     /// The cause of the latest [`NoSpace`], which may be any error.
     pub(crate) fn take_failure(&mut self) -> io::Error {
         self.failure.take().unwrap_or_else(|| ErrorKind::StorageFull.into())
@@ -291,10 +307,11 @@ impl<F: FnMut(usize) -> bool> Running<'_, F> {
     /// Writes a new file durably, and returns its length in bytes.
     fn fill(
         &mut self,
-        file: File,
+        file: &File,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> io::Result<u64> {
-        let mut file = BufWriter::with_capacity(WRITE_BYTES, file);
+        let mut file =
+            BufWriter::with_capacity(WRITE_BYTES, Backed { file, reserve: self.reserve });
         let mut length = 0;
         let mut unsynced = 0;
         let mut result = Ok(());
@@ -305,13 +322,13 @@ impl<F: FnMut(usize) -> bool> Running<'_, F> {
             // An early fsync delays no later one of the log, but is of no use while writes wait.
             if !(self.on_written)(block.len()) && unsynced >= SYNC_BYTES && result.is_ok() {
                 unsynced = 0;
-                result = file.flush().and_then(|()| file.get_ref().sync_data());
+                result = file.flush().and_then(|()| file.get_ref().file.sync_data());
             }
             if result.is_ok() { Ok(()) } else { Err(NoSpace) }
         });
         result.and(written.map_err(|NoSpace| ErrorKind::StorageFull.into()))?;
         file.flush()?;
-        file.get_ref().sync_all()?;
+        file.get_ref().file.sync_all()?;
         descriptors::retry(|| sync_directory(&self.files.path))?;
         Ok(length)
     }
@@ -339,9 +356,11 @@ impl<F: FnMut(usize) -> bool> Directory for Running<'_, F> {
         kind: FileKind,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> Result<(u64, SharedFile), NoSpace> {
-        let created = self.files.create(kind).and_then(|(number, path, file)| {
+        let create = || self.files.create(kind);
+        let created = self.reserve.map_or_else(create, |reserve| reserve.lend_to(create));
+        let created = created.and_then(|(number, path, file)| {
             // The partial file's space is freed at once, since the disk may be full.
-            let length = self.fill(file, write).inspect_err(|_| _ = fs::remove_file(&path))?;
+            let length = self.fill(&file, write).inspect_err(|_| _ = fs::remove_file(&path))?;
             Ok(StoredFile::new(number, path, length, &self.files.open))
         });
         match created {
@@ -362,7 +381,7 @@ impl<F: FnMut(usize) -> bool> Directory for Running<'_, F> {
 /// The files of a stopped node. New ones go to `scratch`, so the directory is not changed.
 pub(in crate::storage) struct Stopped<'a> {
     path: &'a Path,
-    pub(in crate::storage) scratch: Scratch,
+    scratch: Scratch,
     open: Arc<OpenFiles>,
     opened: RefCell<BTreeMap<u64, Arc<StoredFile>>>,
 }

@@ -24,7 +24,7 @@ use crate::descriptors;
 use crate::error::NodeError;
 use crate::identity::Identity;
 use crate::storage::files::layout;
-use crate::storage::files::name::{IDENTITY, Name, WAL_LINK, own_files};
+use crate::storage::files::name::{IDENTITY, Name, RESERVE, WAL_LINK, own_files};
 use raft_kv_core::id::EntryId;
 use rustix::fs::OFlags;
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
@@ -177,7 +177,8 @@ impl DataDir {
         Ok(files.map(|(_, file)| file).collect())
     }
 
-    /// Writes the identity file. On a full disk, deletes one of `spares` if they are on it.
+    /// Writes the identity file. On a full disk, takes the space from the reserve, or else deletes
+    /// one of `spares` if they are on that disk.
     pub(in crate::storage) fn write_identity(
         &self,
         identity: &Identity,
@@ -186,7 +187,11 @@ impl DataDir {
         let file = self.path.join(IDENTITY);
         let text = identity.encode();
         let spares = if self.log.is_some() { &mut Vec::new() } else { spares };
-        retry_if_full(spares, || self.store(&file, |file| file.write_all(text.as_bytes())))
+        let store = || self.store(&file, |file| file.write_all(text.as_bytes()));
+        retry_if_full(spares, || match store() {
+            Err(error) if is_full(&error) && shorten_reserve(&self.path, 64 << 10) => store(),
+            stored => stored,
+        })
     }
 
     /// Durably creates a missing directory and its ancestors, and locks it.
@@ -353,4 +358,15 @@ pub(in crate::storage) fn io_error(verb: &str, path: &Path, error: &io::Error) -
         "make it readable and writable or choose another --data-dir"
     };
     NodeError::other(format!("cannot {verb} data directory {} ({error}); {advice}", path.display()))
+}
+
+/// Frees up to `bytes` of the reserve in `dir`. Returns whether there was anything to free.
+pub(in crate::storage) fn shorten_reserve(dir: &Path, bytes: u64) -> bool {
+    let shortened = File::options().write(true).open(dir.join(RESERVE)).and_then(|file| {
+        let length = file.metadata()?.len();
+        file.set_len(length.saturating_sub(bytes))?;
+        // A journaling file system reuses the blocks only after a commit, which this forces.
+        file.sync_all().map(|()| length > 0)
+    });
+    shortened.unwrap_or(false)
 }

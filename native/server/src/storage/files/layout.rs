@@ -40,7 +40,7 @@ pub(in crate::storage) fn files(path: &Path) -> PathBuf {
 
 /// Whether `root` has a node's state outside of `member`, or a file in place of that folder.
 fn has_misplaced_state(root: &Path) -> io::Result<bool> {
-    let is_state = |name| !matches!(name, Name::Spare | Name::Temporary);
+    let is_state = |name| !matches!(name, Name::Spare | Name::Reserve | Name::Temporary);
     Ok(member(root).is_file() || entries(root)?.into_iter().any(|(name, ..)| is_state(name)))
 }
 

@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 /// The name of the identity file.
 pub(in crate::storage) const IDENTITY: &str = "identity";
 
+/// The name of the [reserve](crate::storage::files::reserve).
+pub(in crate::storage) const RESERVE: &str = "reserve";
+
 /// The name of the link to the log's folder, if that is
 /// [on another disk](crate::storage::startup::wal_dir).
 pub(in crate::storage) const WAL_LINK: &str = "wal-dir";
@@ -27,6 +30,8 @@ pub(in crate::storage) enum Name {
     /// A value file or a journal file.
     File(FileId),
     Spare,
+    /// Holds space for a checkpoint.
+    Reserve,
     Temporary,
     Quarantined,
 }
@@ -36,12 +41,14 @@ impl Name {
     pub(in crate::storage) fn of(path: &Path) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         if let Some(name) = name.strip_suffix(".tmp") {
-            let is_own =
-                !matches!(Self::plain(name)?, Self::Segment(_) | Self::Retired(_) | Self::File(_));
+            let is_own = !matches!(
+                Self::plain(name)?,
+                Self::Segment(_) | Self::Retired(_) | Self::File(_) | Self::Reserve
+            );
             is_own.then_some(Self::Temporary)
         } else if let Some(name) = name.strip_prefix(QUARANTINE_PREFIX) {
             let name = name.strip_prefix(QUARANTINE_PREFIX).unwrap_or(name);
-            (!matches!(Self::plain(name)?, Self::Spare | Self::Retired(_)))
+            (!matches!(Self::plain(name)?, Self::Spare | Self::Retired(_) | Self::Reserve))
                 .then_some(Self::Quarantined)
         } else {
             Self::plain(name)
@@ -63,6 +70,8 @@ impl Name {
         } else if let Some(id) = between("snapshot-", ".snap") {
             let (term, index) = id.split_once('-')?;
             Some(Self::Snapshot(EntryId::new(hex(term)?, hex(index)?)))
+        } else if name == RESERVE {
+            Some(Self::Reserve)
         } else {
             (name == IDENTITY).then_some(Self::Identity)
         }

@@ -30,6 +30,7 @@ pub(crate) fn settings(
     identity: &Identity,
     log_end: Index,
     retention: Duration,
+    bytes_max: Option<u64>,
 ) -> io::Result<Option<UndoSettings>> {
     let path = dir.path().join(MARKER);
     let content = match fs::read(&path) {
@@ -53,7 +54,7 @@ pub(crate) fn settings(
         }
     }
     let incarnation = identity.incarnation;
-    Ok((!retention.is_zero()).then_some(UndoSettings { retention, since, incarnation }))
+    Ok((!retention.is_zero()).then_some(UndoSettings { retention, bytes_max, since, incarnation }))
 }
 
 /// Logs that the history up to revision `until` is given up, if that is before its time.
@@ -61,7 +62,10 @@ pub(in crate::storage) fn report_removal(until: Revision, reason: Removal) {
     static THROTTLE: Throttle = Throttle::new();
     let cause = match reason {
         Removal::Expired | Removal::Purged => return,
-        Removal::Space => "it may take only a tenth of the disk, and less if that is short",
+        Removal::Size => {
+            "it has reached --undo-size, which by default is a tenth of the disk or the quota"
+        }
+        Removal::Space => "less than a fifth of the disk would stay free",
         Removal::Corruption => "a journal file is corrupt or missing; check the disk",
         Removal::Gap => "a leader's snapshot or a full disk has left a gap after it",
     };

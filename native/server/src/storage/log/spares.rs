@@ -1,11 +1,14 @@
-//! Preallocates and recycles log segments, and deletes obsolete files, on a background thread.
+//! Preallocates and recycles log segments, keeps the [reserve](crate::storage::files::reserve), and
+//! deletes obsolete files, on a background thread.
 //!
 //! A *spare* is a full-length file that is ready to become a segment. With spares, switching
-//! segments does not wait for allocation, and a full disk is detected while a reserve is left.
+//! segments does not wait for allocation, and a full disk is detected while one is left.
 
 use crate::storage::files::DISK_FULL_RETRY;
 use crate::storage::files::datadir::{DataDir, create_private, fill_with_zeros, is_full};
 use crate::storage::files::name::{Name, own_files};
+use crate::storage::files::reserve::Reserve;
+use crate::storage::system::limits::measure_volume;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -60,8 +63,11 @@ pub(super) struct Preallocator {
     obsolete: Vec<PathBuf>,
     /// Set while there is no space for a spare: when to retry creating a spare.
     retry_at: Option<Instant>,
-    /// Whether a snapshot is using the space of spares, which must not be taken back meanwhile.
-    is_lending: bool,
+    reserve: Arc<Reserve>,
+    /// Set while there is no space to complete the reserve: when to try again.
+    reserve_retry_at: Option<Instant>,
+    /// Whether a spare has found no space since [`Preallocator::take_shortage`].
+    has_new_shortage: bool,
     /// No segment with a lower number is recycled.
     first_recycled: u64,
     /// When a spare was last taken.
@@ -78,6 +84,7 @@ enum Task {
     Retire(Retirement),
     /// Deletes the last chunk of a file.
     DeleteChunk(PathBuf),
+    ResizeReserve,
 }
 
 /// The files that a task produced.
@@ -85,6 +92,8 @@ enum Task {
 struct TaskOutput {
     spares: Vec<PathBuf>,
     obsolete: Vec<PathBuf>,
+    /// Whether the reserve has found no space.
+    is_reserve_short: bool,
 }
 
 /// Retires the segments before `first_needed` and the snapshots before `snapshot`.
@@ -100,13 +109,18 @@ struct Retirement {
 
 impl Preallocator {
     /// Starts the thread with the existing spares, and begins to create any that are missing.
-    pub(super) fn start(dir: &Arc<DataDir>, ready: Vec<PathBuf>) -> io::Result<Self> {
+    pub(super) fn start(
+        dir: &Arc<DataDir>,
+        ready: Vec<PathBuf>,
+        reserve: Arc<Reserve>,
+    ) -> io::Result<Self> {
         let (tasks, task_receiver) = sync_channel(1);
         let (report, done) = sync_channel(1);
         let thread_dir = dir.clone();
+        let thread_reserve = reserve.clone();
         let thread = thread::Builder::new().name("spares".to_owned()).spawn(move || {
             for task in task_receiver {
-                if report.send(run_task(&thread_dir, task)).is_err() {
+                if report.send(run_task(&thread_dir, &thread_reserve, task)).is_err() {
                     return;
                 }
             }
@@ -118,7 +132,9 @@ impl Preallocator {
             retirement: None,
             obsolete: Vec::new(),
             retry_at: None,
-            is_lending: false,
+            reserve,
+            reserve_retry_at: None,
+            has_new_shortage: false,
             first_recycled: 0,
             taken_at: Instant::now(),
             tasks,
@@ -152,9 +168,6 @@ impl Preallocator {
     /// `StorageFull` if there is no spare and no space for one, or the error of a failed task
     /// or of the rename.
     pub(super) fn take_as(&mut self, segment: &Path) -> io::Result<()> {
-        if self.is_lending && self.ready.len() < SPARES_MIN {
-            self.end_loan();
-        }
         if self.ready.is_empty() {
             self.retry_at = self.retry_at.map(|_| Instant::now());
             self.schedule();
@@ -174,35 +187,31 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Whether the reserve is incomplete and there is no space to complete it.
+    /// Whether the spares are too few, and there is no space for another.
     pub(super) fn is_full(&self) -> bool {
         self.retry_at.is_some() && self.ready.len() < SPARES_MIN
     }
 
-    /// How many spares are ready.
-    pub(super) fn spares(&self) -> usize {
-        self.ready.len()
+    /// Whether the disk has just been found to have no space for a spare.
+    pub(super) fn take_shortage(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_shortage)
     }
 
-    /// Deletes `count` spares for the sake of a checkpoint, which will free segments in turn. The
-    /// log may have taken some since they were counted, and the last one always stays.
-    pub(super) fn lend(&mut self, count: usize) {
-        let count = count.min(self.ready.len().saturating_sub(1));
-        for spare in self.ready.drain(..count) {
-            let _ = fs::remove_file(spare);
-        }
-        self.is_lending |= count > 0;
-    }
-
-    /// Lets the spares that [`Self::lend`] has deleted be created again.
-    pub(super) fn end_loan(&mut self) {
-        self.is_lending = false;
-        self.schedule();
+    /// Deletes the spares beyond those that the log needs.
+    pub(super) fn drop_excess_spares(&mut self) {
+        // A created spare is never deleted, because its name may be needed again meanwhile.
+        let excess = self.ready.len().saturating_sub(SPARES_TARGET);
+        let created = self.created_names();
+        let recycled = self.ready.extract_if(.., |path| !created.contains(path));
+        self.obsolete.extend(recycled.take(excess));
     }
 
     /// Whether there is outstanding work, so that [`Self::poll`] should be called again soon.
     pub(super) fn needs_polling(&self) -> bool {
-        self.running.is_some() || !self.obsolete.is_empty() || self.retry_at.is_some()
+        self.running.is_some()
+            || !self.obsolete.is_empty()
+            || self.retry_at.is_some()
+            || self.reserve.needs_resize()
     }
 
     /// Gives the `kept` segments their names as retired ones, recycles or deletes those before
@@ -277,17 +286,20 @@ impl Preallocator {
     }
 
     fn finish_task(&mut self, done: io::Result<TaskOutput>) -> io::Result<()> {
-        let is_creating = matches!(self.running.take(), Some(Task::Create(_)));
-        match done {
-            Ok(TaskOutput { spares, obsolete }) => {
+        match (self.running.take(), done) {
+            (Some(Task::ResizeReserve), Ok(TaskOutput { is_reserve_short, .. })) => {
+                self.reserve_retry_at = is_reserve_short.then(|| Instant::now() + DISK_FULL_RETRY);
+            }
+            (_, Ok(TaskOutput { spares, obsolete, .. })) => {
                 self.ready.extend(spares);
                 self.obsolete.extend(obsolete);
                 self.drop_old_spares();
             }
-            Err(error) if is_creating && is_full(&error) => {
+            (Some(Task::Create(_)), Err(error)) if is_full(&error) => {
+                self.has_new_shortage |= self.retry_at.is_none();
                 self.retry_at = Some(Instant::now() + DISK_FULL_RETRY);
             }
-            Err(error) => return Err(error),
+            (_, Err(error)) => return Err(error),
         }
         self.clear_full_if_complete();
         Ok(())
@@ -305,26 +317,27 @@ impl Preallocator {
         }
     }
 
-    /// Starts the most urgent task if the thread is idle: retire, then create, then delete.
+    /// Starts the most urgent task if the thread is idle: retire, then create, then delete, and
+    /// then grow the reserve.
     fn schedule(&mut self) {
         if self.running.is_some() {
             return;
         }
         if let Some(retirement) = self.retirement.take() {
-            let keep = SPARES_KEPT_MAX.saturating_sub(self.ready.len());
+            let keep = self.spares_kept_max().saturating_sub(self.ready.len());
             return self.start_task(Task::Retire(Retirement { keep, ..retirement }));
         }
         if self.ready.len() > SPARES_TARGET && self.taken_at.elapsed() > SPARES_IDLE_TIMEOUT {
-            // A created spare is never deleted, because its name may be needed again meanwhile.
-            let excess = self.ready.len() - SPARES_TARGET;
-            let created = self.created_names();
-            let recycled = self.ready.extract_if(.., |path| !created.contains(path));
-            self.obsolete.extend(recycled.take(excess));
+            self.drop_excess_spares();
         }
-        let may_create = !self.is_lending && self.retry_at.is_none_or(|at| at <= Instant::now());
+        let may_create = self.retry_at.is_none_or(|at| at <= Instant::now());
         if self.ready.len() >= SPARES_TARGET || !may_create {
             if let Some(path) = self.obsolete.pop() {
                 self.start_task(Task::DeleteChunk(path));
+            } else if self.reserve.needs_resize()
+                && self.reserve_retry_at.is_none_or(|at| at <= Instant::now())
+            {
+                self.start_task(Task::ResizeReserve);
             }
             return;
         }
@@ -334,6 +347,14 @@ impl Preallocator {
         }
     }
 
+    /// How many spares to keep for recycling. On a disk that is short, checkpoints need that space.
+    fn spares_kept_max(&self) -> usize {
+        let free_bytes =
+            measure_volume(self.dir.log_path()).map_or(u64::MAX, |disk| disk.free_bytes);
+        let has_room = free_bytes >= 2 * SPARES_KEPT_MAX as u64 * SEGMENT_BYTES;
+        if has_room { SPARES_KEPT_MAX } else { SPARES_TARGET }
+    }
+
     /// The names for new spares. Segment numbers start at 1 and never reach the maximum, so no
     /// recycled spare has them.
     fn created_names(&self) -> [PathBuf; SPARES_TARGET] {
@@ -341,12 +362,12 @@ impl Preallocator {
     }
 }
 
-fn run_task(dir: &DataDir, task: Task) -> io::Result<TaskOutput> {
+fn run_task(dir: &DataDir, reserve: &Reserve, task: Task) -> io::Result<TaskOutput> {
     dir.check_in_place()?;
     match task {
         Task::Create(path) => {
             create_spare(&path)?;
-            Ok(TaskOutput { spares: vec![path], obsolete: Vec::new() })
+            Ok(TaskOutput { spares: vec![path], ..TaskOutput::default() })
         }
         Task::Retire(retirement) => retire(dir, &retirement),
         Task::DeleteChunk(path) => {
@@ -355,8 +376,12 @@ fn run_task(dir: &DataDir, task: Task) -> io::Result<TaskOutput> {
                 let _ = fs::remove_file(&path);
                 false
             });
+            reserve.refill();
             let obsolete = if has_more { vec![path] } else { Vec::new() };
-            Ok(TaskOutput { spares: Vec::new(), obsolete })
+            Ok(TaskOutput { obsolete, ..TaskOutput::default() })
+        }
+        Task::ResizeReserve => {
+            Ok(TaskOutput { is_reserve_short: !reserve.resize(), ..TaskOutput::default() })
         }
     }
 }
@@ -430,7 +455,7 @@ pub(in crate::storage) fn delete_chunk(path: &Path) -> io::Result<bool> {
 fn create_spare(path: &Path) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
     let created = create_private(&temporary).and_then(|mut file| {
-        reserve(&file)?;
+        allocate(&file)?;
         let mut offset = 0;
         let mut end = CREATE_CHUNK_BYTES;
         while offset < SEGMENT_BYTES {
@@ -454,7 +479,7 @@ fn create_spare(path: &Path) -> io::Result<()> {
 
 /// Allocates a whole segment up front, so that a full disk fails before anything is written. Does
 /// nothing if the file system does not support it.
-fn reserve(file: &File) -> io::Result<()> {
+fn allocate(file: &File) -> io::Result<()> {
     match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), 0, SEGMENT_BYTES)) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
         reserved => reserved.map_err(io::Error::from),
@@ -472,7 +497,7 @@ mod tests {
     use crate::storage::startup::recovery;
     use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 
-    /// Otherwise writes could use up the reserve before the disk is known to be full.
+    /// Otherwise writes could use up the spares before the disk is known to be full.
     #[test]
     fn last_spare_is_taken_only_after_trying_to_create_another() {
         let directory = tempfile::tempdir().unwrap();
@@ -491,7 +516,8 @@ mod tests {
         let opened = recovery::inspect(directory.path()).unwrap().open(identity).unwrap();
         let dir = Arc::new(opened.dir);
         create_spare(&dir.spare(1)).unwrap();
-        let mut spares = Preallocator::start(&dir, vec![dir.spare(1)]).unwrap();
+        let reserve = Arc::new(Reserve::new(dir.path()));
+        let mut spares = Preallocator::start(&dir, vec![dir.spare(1)], reserve).unwrap();
         spares.take_as(&dir.segment(1)).unwrap();
         assert_eq!(spares.ready.len(), 1);
         spares.stop();

@@ -20,13 +20,16 @@ use crate::storage::files::data::DataFiles;
 use crate::storage::files::datadir::{DataDir, is_full};
 use crate::storage::files::name::{IDENTITY, Name};
 use crate::storage::files::reads::Reads;
+use crate::storage::files::reserve::Reserve;
 use crate::storage::files::undo;
 use crate::storage::log::live_files::{Fingerprint, LiveFiles};
 use crate::storage::log::old_entries::{FoundLog, OldEntries};
 use crate::storage::log::spares::Preallocator;
 use crate::storage::reports::Reports;
 use crate::storage::startup::quarantine;
+use crate::storage::system::limits::measure_disks;
 use checkpoint::Checkpoint;
+use incoming::Incoming;
 use purge::FinishingPurge;
 use raft_kv_core::id::Incarnation;
 use raft_kv_core::id::{EntryId, Index, WriteSeq};
@@ -44,7 +47,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 use tracing::warn;
 
 /// How often to poll background work. Also the idle time after which a sync marker is appended.
@@ -58,6 +61,9 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SLOW_SYNC: Duration = Duration::from_millis(500);
 const SLOW_SYNC_PAUSE: Duration = Duration::from_millis(25);
 
+/// For how long a leader's snapshot waits for space. The leader's state may have shrunk meanwhile.
+const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(15);
+
 /// The size of a page in the page cache on most machines.
 const PAGE_BYTES: u64 = 4 << 10;
 
@@ -66,7 +72,7 @@ const PAGE_BYTES: u64 = 4 << 10;
 pub(crate) struct DiskState {
     /// Every write up to this one is durable.
     pub durable: WriteSeq,
-    /// Whether the disk is full, so that only the preallocated reserve is left.
+    /// Whether the disk is full, so that only a preallocated segment is left.
     pub is_full: bool,
 }
 
@@ -82,6 +88,8 @@ pub(crate) struct WriterHandle {
     pub(crate) old_entries: Arc<OldEntries>,
     pub(crate) data_files: Arc<DataFiles>,
     pub(crate) reads: Arc<Reads>,
+    /// Set once a leader's snapshot has long waited for space. Only a new start gives it up.
+    pub(crate) snapshot_lacks_space: Arc<SetOnce<()>>,
     /// Counts the writes that have failed for lack of space.
     pub(in crate::storage) shortages: Arc<AtomicU64>,
 }
@@ -181,14 +189,17 @@ pub(crate) fn start(
         old_entries: Arc::new(OldEntries::new(Arc::downgrade(&dir), found, reads.clone())),
         data_files: Arc::new(DataFiles::new(&dir, reads.clone())?),
         reads,
+        snapshot_lacks_space: Arc::default(),
         shortages: Arc::default(),
     };
+    let reserve = Arc::new(Reserve::new(dir.path()));
     let writer = Writer {
         segments: current.zip(current.map(open).transpose()?).into_iter().collect(),
         live_files: LiveFiles::new(&dir)?,
         last_written: None,
         last_synced: None,
-        preallocator: Preallocator::start(&dir, spares)?,
+        preallocator: Preallocator::start(&dir, spares, reserve.clone())?,
+        reserve,
         dir,
         wal,
         commit: handle.commit.clone(),
@@ -202,6 +213,7 @@ pub(crate) fn start(
         clones: handle.clones.clone(),
         data_files: handle.data_files.clone(),
         incoming: None,
+        snapshot_lacks_space: handle.snapshot_lacks_space.clone(),
         is_marked: false,
         unsynced: Unsynced::default(),
         old_entries: handle.old_entries.clone(),
@@ -230,12 +242,13 @@ struct Writer {
     last_written: Option<Fingerprint>,
     last_synced: Option<Fingerprint>,
     preallocator: Preallocator,
+    reserve: Arc<Reserve>,
     checkpoint: Checkpoint,
     purge: Option<FinishingPurge>,
     clones: Arc<Clones>,
     data_files: Arc<DataFiles>,
-    /// The file for the chunks of a leader's snapshot.
-    incoming: Option<File>,
+    incoming: Option<Incoming>,
+    snapshot_lacks_space: Arc<SetOnce<()>>,
     /// Whether the log ends in a sync marker that covers all entries as committed. The marker lets
     /// recovery tell corruption of the last record from a torn tail.
     is_marked: bool,
@@ -251,8 +264,8 @@ struct Unsynced {
     has_records: bool,
     /// Whether a segment has got its name, so that the directory must be synced too.
     has_new_segment: bool,
-    /// Whether the fsync makes a leader's snapshot the node's state.
-    has_installed: bool,
+    /// The files of a leader's snapshot, if the fsync makes that the node's state.
+    installed: Option<StoreFiles>,
     /// The first segment and the snapshot still needed. Older files are retired after the fsync.
     retire: Option<(u64, Option<EntryId>)>,
 }
@@ -347,7 +360,7 @@ impl Writer {
         let started_at = Instant::now();
         self.sync()?;
         let was_slow = started_at.elapsed() > SLOW_SYNC;
-        // A sync marker is optional, so it must not use up the reserve of a full disk.
+        // A sync marker is optional, so it must not use up the last spare of a full disk.
         if (is_idle || is_shutdown) && !self.preallocator.is_full() {
             let commit = Index(self.commit.load(Ordering::Relaxed));
             let ops = self.wal.append_sync_marker(commit).unwrap_or_default();
@@ -368,8 +381,7 @@ impl Writer {
             StorageTask::CommitCheckpoint => self.commit_checkpoint()?,
             StorageTask::RetryCheckpoint => self.retry_checkpoint(),
             StorageTask::DiscardCheckpoint => self.discard_checkpoint(),
-            StorageTask::LendSpares(count) => self.preallocator.lend(count),
-            StorageTask::EndLoan => self.preallocator.end_loan(),
+            StorageTask::KeepReserve(bytes) => self.reserve.set_size(bytes),
             StorageTask::StartSegment { purge } => self.start_segment(purge)?,
             StorageTask::FinishPurge { purge, first_segment } => {
                 self.finish_purge(purge, first_segment)?;
@@ -382,7 +394,14 @@ impl Writer {
     }
 
     fn poll_preallocator(&mut self) -> Result<(), Failure> {
-        self.preallocator.poll().map_err(|error| Failure::new(self.dir.path(), error))
+        self.preallocator.poll().map_err(|error| Failure::new(self.dir.path(), error))?;
+        // Puts could use up the remaining spares before the next regular measurement.
+        if self.preallocator.take_shortage()
+            && let Some(space) = measure_disks(self.dir.path(), self.old_entries.retired_bytes())
+        {
+            self.reports.send(StorageInput::Space(space));
+        }
+        Ok(())
     }
 
     /// Deletes the unused value and journal files. Recycles the retired segments that the replica
@@ -405,6 +424,7 @@ impl Writer {
     /// Gives up what is only kept for lagging nodes, after a write has failed on a full disk.
     fn make_space(&mut self) {
         self.shortages.fetch_add(1, Ordering::Relaxed);
+        self.preallocator.drop_excess_spares();
         self.release_retired(true);
     }
 
@@ -431,7 +451,6 @@ impl Writer {
     }
 
     fn append(&mut self, mut write: DiskWrite) -> Result<(), Failure> {
-        self.unsynced.has_installed |= write.installed.is_some();
         if let Some(snapshot) = write.snapshot.take() {
             self.prepare_checkpoint(snapshot);
         }
@@ -446,9 +465,7 @@ impl Writer {
                 Op::StoreSnapshot(_) => {
                     unreachable!("local snapshots are stored in the background")
                 }
-                Op::Receive { offset, bytes } => {
-                    self.retry_while_full(|writer| writer.receive(offset, &bytes))?;
-                }
+                Op::Receive { offset, bytes } => self.receive(offset, &bytes)?,
                 Op::StoreReceived(last) => self.store_received(last)?,
                 Op::OpenSegment { number, header, bytes } => {
                     let header = padded(0, header);
@@ -478,13 +495,18 @@ impl Writer {
 
     /// Runs `operation`, and retries while the disk is full. Waiting is safe, because the write has
     /// not been reported as durable.
-    fn retry_while_full(
+    fn retry_while_full<T>(
         &mut self,
-        mut operation: impl FnMut(&mut Self) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        mut operation: impl FnMut(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut full_since = None;
         loop {
             match operation(self) {
                 Err(failure) if failure.is_full() => {
+                    let waited = full_since.get_or_insert_with(Instant::now).elapsed();
+                    if self.incoming.is_some() && waited >= SNAPSHOT_PATIENCE {
+                        let _ = self.snapshot_lacks_space.set(());
+                    }
                     self.publish(None, true);
                     // Deleting obsolete files may free enough space.
                     self.make_space();
@@ -553,8 +575,8 @@ impl Writer {
             }
         }
         self.wal.on_synced();
-        if unsynced.has_installed {
-            self.data_files.on_committed(StoreFiles::default());
+        if let Some(files) = unsynced.installed {
+            self.data_files.on_committed(files);
         }
         while self.segments.len() > 1 {
             self.segments.pop_first();

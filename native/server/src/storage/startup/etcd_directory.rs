@@ -11,16 +11,17 @@ use crate::storage::files::datadir::{DataDir, create_directory, io_error, sync_d
 use crate::storage::files::layout::{self, SNAP, WAL, member};
 use crate::storage::files::name::{IDENTITY, own_files};
 use crate::storage::startup::wal_dir;
+use crate::storage::system::limits::measure_disks;
+use crate::storage::system::old_copies::ETCD_FOLDER as KEPT;
 use crate::storage::transfer::import;
 use raft_kv_backup::{EtcdDirectory, EtcdMember, Progress, numbered_members};
 use raft_kv_core::id::NodeId;
+use raft_kv_core::replica::storage::LOG_BYTES;
 use raft_kv_net::address::{Addresses, Url};
 use std::path::Path;
+use std::sync::Arc;
 use std::{fs, io};
 use tracing::{info, warn};
-
-/// The folder of `member` that keeps etcd's files.
-const KEPT: &str = "etcd";
 
 /// Checks that `dir` is neither etcd's data directory nor its `member` directory.
 ///
@@ -76,7 +77,7 @@ pub(crate) fn convert(
         )));
     }
     let own_wal = files.join(WAL);
-    let wal = initial.wal_dir.as_ref().filter(|_| !has_entries(&own_wal)).unwrap_or(&own_wal);
+    let wal = options.wal_dir.as_ref().filter(|_| !has_entries(&own_wal)).unwrap_or(&own_wal);
     let etcd = EtcdDirectory::read(&files.join(SNAP), wal, initial.is_forced)
         .map_err(|reason| refusal(root, &reason))?;
     let (node, addresses) = members(&etcd.members, &options.address)
@@ -85,6 +86,18 @@ pub(crate) fn convert(
     let members = numbered_members(&addresses);
     let restored = etcd.backup.restore(etcd.checksum, &members, options.cluster_id(&addresses), 0);
     let cluster = restored.ok_or_else(|| refusal(root, "its revision is too high"))?;
+    // An interrupted conversion may have left files, which this one replaces.
+    let own_bytes = measure_disks(&files, 0).map_or(0, |space| space.own_bytes_min);
+    let needed_bytes = import::space_needed(root, &cluster).saturating_sub(own_bytes);
+    let check_log =
+        |()| options.wal_dir.iter().try_for_each(|dir| import::check_space(dir, LOG_BYTES));
+    import::check_space(root, needed_bytes).and_then(check_log).map_err(|reason| {
+        NodeError::other(format!(
+            "cannot convert etcd's data, which stays beside the result: {reason}. Nothing has been \
+             changed, so etcd can still start here"
+        ))
+    })?;
+    let dir = Arc::new(dir);
     import::write_files(&dir, cluster, node, progress)
         .and_then(|()| move_etcds_files(&files))
         .map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Keeps the log on a disk of its own, for etcd's `--wal-dir`.
+//! Keeps the log on a disk of its own, for `--wal-dir`.
 //!
 //! The segments are then in a folder of that directory, to which the link `member/wal-dir` leads.
 //! Offline commands therefore need no flag. Each `member` gets a folder with a new name, so a

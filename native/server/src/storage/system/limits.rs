@@ -1,32 +1,51 @@
 //! How much memory the process may use, and how much disk space is free.
 
-use crate::storage::files::name::{Name, WAL_LINK};
+use crate::storage::files::name::{Name, RESERVE, WAL_LINK};
 use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
 use raft_kv_core::replica::storage::{DiskSpace, Volume};
 use raft_kv_core::wal::SEGMENT_BYTES;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
+use std::cell::Cell;
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
 /// The memory that is assumed where the system does not report any, in bytes.
-const MEMORY_BYTES_DEFAULT: u64 = 8 << 30;
+pub(crate) const MEMORY_BYTES_DEFAULT: u64 = 8 << 30;
+
+/// The unit in which a file's metadata counts its space.
+pub(in crate::storage) const BLOCK_BYTES: u64 = 512;
 
 /// The memory that the process may use, in bytes: the least of the physical memory, the limits of
 /// its control groups and its resource limits. The node admits requests of `request_bytes_max`.
-pub(crate) fn memory_bytes(request_bytes_max: usize) -> u64 {
+///
+/// Returns `None` if the limits cannot be read at the moment.
+pub(crate) fn memory_bytes(request_bytes_max: usize) -> Option<u64> {
     // Resource limits count mappings, and the allocator maps up to twice the size of a huge value.
     let divisor = if request_bytes_max > REQUEST_BYTES_DEFAULT { 2 } else { 1 };
     let mapped = getrlimit(Resource::Data).current.into_iter().chain(usable_address_space());
-    mapped.map(|bytes| bytes / divisor).fold(resident_bytes_max(), u64::min)
+    Some(mapped.map(|bytes| bytes / divisor).fold(resident_bytes_max()?, u64::min))
 }
 
-/// The resident memory that the process may have, in bytes.
-pub(in crate::storage) fn resident_bytes_max() -> u64 {
-    let read = |path: &Path| fs::read_to_string(path).ok();
+/// The resident memory that the process may have, in bytes, unless that cannot be read at the
+/// moment.
+pub(in crate::storage) fn resident_bytes_max() -> Option<u64> {
+    let has_failed = Cell::new(false);
+    let read = |path: &Path| {
+        // A limit must not seem to be gone only because clients have used up the descriptors.
+        let is_lasting = |error: &io::Error| {
+            matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied)
+        };
+        let text = fs::read_to_string(path);
+        has_failed.update(|failed| failed || text.as_ref().is_err_and(|error| !is_lasting(error)));
+        text.ok()
+    };
     let physical = physical_bytes(read).unwrap_or(MEMORY_BYTES_DEFAULT);
-    cgroup_bytes(read).into_iter().chain(usable_address_space()).fold(physical, u64::min)
+    let bytes =
+        cgroup_bytes(read).into_iter().chain(usable_address_space()).fold(physical, u64::min);
+    (!has_failed.get()).then_some(bytes)
 }
 
 /// Thread stacks and allocators reserve much more address space than they use.
@@ -38,14 +57,18 @@ fn usable_address_space() -> Option<u64> {
 /// this size. Returns `None` if the file system reports no size. Blocks for
 /// as long as that does.
 pub(crate) fn measure_disks(data_dir: &Path, retired_bytes: u64) -> Option<DiskSpace> {
-    let own_before = own_bytes(data_dir);
+    let before = OwnFiles::measure(data_dir);
     let data = measure_volume(data_dir)?;
-    let own = own_before.zip(own_bytes(data_dir));
+    let after = OwnFiles::measure(data_dir);
+    let totals = before.zip(after).map(|(before, after)| [before.total_bytes, after.total_bytes]);
+    let reserve = fs::metadata(data_dir.join(RESERVE));
     Some(DiskSpace {
         data,
-        log: measure_volume(&data_dir.join(WAL_LINK)).unwrap_or(data),
-        own_bytes_min: own.map_or(0, |(before, after)| before.min(after)),
-        own_bytes_max: own.map_or(u64::MAX, |(before, after)| before.max(after)),
+        log: measure_volume(&data_dir.join(WAL_LINK)),
+        own_bytes_min: totals.map_or(0, |[before, after]| before.min(after)),
+        own_bytes_max: totals.map_or(u64::MAX, |[before, after]| before.max(after)),
+        store_bytes: before.or(after).map_or(0, |files| files.store_bytes),
+        reserve_bytes: reserve.map_or(0, |file| file.blocks() * BLOCK_BYTES),
         retired_bytes,
         segment_bytes: SEGMENT_BYTES,
     })
@@ -60,14 +83,31 @@ pub(in crate::storage) fn measure_volume(path: &Path) -> Option<Volume> {
     })
 }
 
-/// The size of the files whose space the node can reuse, or `None` if one has just been renamed.
-fn own_bytes(data_dir: &Path) -> Option<u64> {
-    let size = |entry: io::Result<fs::DirEntry>| {
-        let entry = entry.ok()?;
-        let is_own = Name::of(&entry.path()).is_some_and(|name| name != Name::Quarantined);
-        Some(if is_own { entry.metadata().ok()?.blocks() * 512 } else { 0 })
-    };
-    fs::read_dir(data_dir).ok()?.map(size).sum()
+/// The files whose space the node can reuse.
+#[derive(Clone, Copy, Default)]
+struct OwnFiles {
+    /// The space that they take.
+    total_bytes: u64,
+    /// The length of the value files and the journal files.
+    store_bytes: u64,
+}
+
+impl OwnFiles {
+    /// Returns `None` if a file has just been renamed or deleted.
+    fn measure(data_dir: &Path) -> Option<Self> {
+        let mut files = Self::default();
+        for entry in fs::read_dir(data_dir).ok()? {
+            let entry = entry.ok()?;
+            let name = Name::of(&entry.path());
+            if name.is_some_and(|name| name != Name::Quarantined) {
+                let metadata = entry.metadata().ok()?;
+                files.total_bytes += metadata.blocks() * BLOCK_BYTES;
+                files.store_bytes +=
+                    if let Some(Name::File(_)) = name { metadata.len() } else { 0 };
+            }
+        }
+        Some(files)
+    }
 }
 
 fn physical_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {

@@ -1,7 +1,7 @@
 //! The process's own use of resources, from `/proc`. Other systems than Linux report nothing.
 
 use crate::memory::{MemoryGauge, MemoryReading};
-use crate::storage::system::limits::resident_bytes_max;
+use crate::storage::system::limits::{MEMORY_BYTES_DEFAULT, resident_bytes_max};
 use rustix::param::page_size;
 use rustix::process::{Resource, getrlimit};
 use std::fs::{self, File};
@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 
 /// How often the statistics of the control group are read. The kernel sums them over all CPUs.
 const GROUP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often the limit is read. A pod can be resized while it runs.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The kernel's count of this process's memory, against whichever of its limits is nearest.
 ///
@@ -25,7 +28,8 @@ pub struct ProcessMemory {
     group_stat: Option<File>,
     /// The group's socket buffers in bytes, and when they were read.
     sockets: Mutex<(u64, Instant)>,
-    resident_bytes_max: u64,
+    /// The limit on resident memory, and when it was read.
+    limit: Mutex<(u64, Instant)>,
 }
 
 impl ProcessMemory {
@@ -38,8 +42,20 @@ impl ProcessMemory {
             statm: File::open("/proc/self/statm").ok(),
             group_stat: group.and_then(stat_of),
             sockets: Mutex::new((0, Instant::now())),
-            resident_bytes_max: resident_bytes_max(),
+            limit: Mutex::new((
+                resident_bytes_max().unwrap_or(MEMORY_BYTES_DEFAULT),
+                Instant::now(),
+            )),
         }
+    }
+
+    fn limit_bytes(&self) -> u64 {
+        let (bytes, read_at) = &mut *self.limit.lock().unwrap_or_else(PoisonError::into_inner);
+        if read_at.elapsed() >= LIMIT_INTERVAL {
+            *read_at = Instant::now();
+            *bytes = resident_bytes_max().unwrap_or(*bytes);
+        }
+        *bytes
     }
 
     fn socket_bytes(&self) -> Option<u64> {
@@ -59,7 +75,7 @@ impl MemoryGauge for ProcessMemory {
         let pages = parse_file(self.statm.as_ref()?, anonymous_and_writable_pages)?;
         let [anonymous, writable] = pages.map(|pages| pages * page_size() as u64);
         let held_bytes = anonymous + self.socket_bytes().unwrap_or(0);
-        let resident = MemoryReading { held_bytes, limit_bytes: self.resident_bytes_max };
+        let resident = MemoryReading { held_bytes, limit_bytes: self.limit_bytes() };
         let mapped = getrlimit(Resource::Data).current;
         let mapped = mapped.map(|limit_bytes| MemoryReading { held_bytes: writable, limit_bytes });
         let free = |reading: &MemoryReading| reading.limit_bytes.saturating_sub(reading.held_bytes);

@@ -38,7 +38,7 @@ impl Drop for Spool {
     }
 }
 
-/// Fails unless the temporary `file` can grow by `bytes`, and leave room for a segment of the log.
+/// Fails unless the temporary `file` can grow by `bytes`, and leave room for the log.
 pub(in crate::storage) fn check_room(file: &Path, bytes: u64) -> io::Result<()> {
     let volume = file.parent().and_then(measure_volume);
     let has_room = volume.is_none_or(|volume| volume.has_room_for_temporary(bytes));
@@ -54,7 +54,8 @@ impl StateClone {
 
     /// Passes the backup to `send`, which returns a chunk that the client has not taken within a
     /// short time. Once the clone is costly, the rest goes through a temporary file in the data
-    /// directory, so that the client holds neither memory nor the log.
+    /// directory, so that the client holds neither memory nor the log. If the disk has no room for
+    /// that, writes have to keep to the client's pace.
     ///
     /// # Errors
     /// That of `send` or of the file, or a value is
@@ -84,7 +85,14 @@ impl StateClone {
         }
         let mut chunks = format.encode(&backup, advance).map_err(io::Error::other)?;
         let mut unsent = None;
-        while unsent.is_none() || !handle.is_costly() {
+        loop {
+            if unsent.is_some() && handle.is_costly() {
+                match check_room(&spool, chunks.remaining_bytes()) {
+                    Ok(()) => break,
+                    Err(error) if handle.holds_up_writes() => return Err(error),
+                    Err(_) => {}
+                }
+            }
             if unsent.is_none() {
                 unsent = chunks.next().transpose().map_err(io::Error::other)?;
                 unsent.iter().for_each(|(bytes, _)| advance(bytes.len()));

@@ -5,22 +5,28 @@
 
 use crate::error::NodeError;
 use crate::identity::{Identity, Origin, random};
+use crate::storage::files::data::DataFiles;
 use crate::storage::files::datadir::{
     DataDir, create_marker, create_private, fill_with_zeros, io_error, is_present,
 };
 use crate::storage::files::layout::{self, SNAP, WAL};
 use crate::storage::files::name::own_files;
+use crate::storage::files::received_value_limits;
 use crate::storage::startup::succession;
+use crate::storage::system::limits::{measure_disks, measure_volume};
+use crate::storage::system::old_copies;
 use raft_kv_backup::{NewCluster, Progress};
 use raft_kv_core::id::{Incarnation, NodeId};
 use raft_kv_core::raft::HardState;
-use raft_kv_core::wal::snapshot::Encoder;
+use raft_kv_core::replica::storage::{Volume, free_bytes_needed};
+use raft_kv_core::wal::snapshot::{Encoder, Receiver};
 use raft_kv_core::wal::{DiskWrite, Op, Replayed, SEGMENT_BYTES, Snapshot, Wal};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 
 /// The name of the marker, an empty file in `member`.
 const MARKER: &str = "restoring";
@@ -94,20 +100,68 @@ pub fn check_target(path: &Path) -> Result<(), NodeError> {
     )))
 }
 
+/// The file system on which `path` is, or would be created.
+fn volume_of(path: &Path) -> Option<Volume> {
+    std::path::absolute(path).ok()?.ancestors().find_map(measure_volume)
+}
+
+/// How many free bytes a member of `cluster` needs in the data directory `path`.
+pub(in crate::storage) fn space_needed(path: &Path, cluster: &NewCluster) -> u64 {
+    let disk_bytes = volume_of(path).map_or(0, |volume| volume.total_bytes);
+    free_bytes_needed(&cluster.snapshot.store, disk_bytes)
+}
+
+/// Checks that the disk of the directory `path`, which need not exist yet, has `needed_bytes`
+/// free.
+///
+/// # Errors
+/// A clause that says what is missing, and what to do.
+pub(crate) fn check_space(path: &Path, needed_bytes: u64) -> Result<(), String> {
+    match volume_of(path) {
+        Some(Volume { free_bytes, .. }) if free_bytes < needed_bytes => {
+            let copies = old_copies::advice(path).map(|advice| format!("; {advice}"));
+            Err(format!(
+                "the disk of {} has {} MiB free, and the node needs {} MiB to accept writes; free \
+                 some space, or enlarge the disk{}",
+                path.display(),
+                free_bytes >> 20,
+                needed_bytes.div_ceil(1 << 20),
+                copies.unwrap_or_default()
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that a node could accept writes after a restore of `cluster` into `path`.
+pub(in crate::storage) fn check_space_for(
+    path: &Path,
+    cluster: &NewCluster,
+) -> Result<(), NodeError> {
+    // A restore replaces the files of one that was interrupted.
+    let is_repeated = is_unfinished(path).unwrap_or(false);
+    let left = measure_disks(&layout::member(path), 0).filter(|_| is_repeated);
+    let needed_bytes = space_needed(path, cluster);
+    let needed_bytes = needed_bytes.saturating_sub(left.map_or(0, |space| space.own_bytes_min));
+    check_space(path, needed_bytes)
+        .map_err(|reason| NodeError::other(format!("{reason}. Nothing has been changed")))
+}
+
 /// Durably creates the data directory of `node` at `path`, from the result of
 /// [`Backup::restore`](raft_kv_backup::Backup::restore).
 ///
 /// # Errors
-/// As for [`check_target`], or the directory is in use or cannot be written.
+/// As for [`check_target`], or the directory is in use, lacks the space, or cannot be written.
 pub fn create(
     path: &Path,
     cluster: NewCluster,
     node: NodeId,
     progress: &Progress,
 ) -> Result<(), NodeError> {
+    check_space_for(path, &cluster)?;
     let dir = if path.exists() { DataDir::lock(path)? } else { DataDir::create(path)? };
     check_target(path)?;
-    let dir = dir.prepare_member()?;
+    let dir = Arc::new(dir.prepare_member()?);
     let write = || {
         create_marker(dir.path(), MARKER)?;
         write_files(&dir, cluster, node, progress)?;
@@ -126,7 +180,7 @@ pub fn create(
 /// Replaces a node's files in `dir` with those of a new incarnation that is a member of `cluster`.
 /// The caller keeps nodes from starting on the result of a crash.
 pub(in crate::storage) fn write_files(
-    dir: &DataDir,
+    dir: &Arc<DataDir>,
     cluster: NewCluster,
     node: NodeId,
     progress: &Progress,
@@ -160,7 +214,8 @@ pub(in crate::storage) fn write_files(
     create_marker(dir.path(), RESTORED)?;
     succession::write(dir.path(), cluster, &succession)?;
     own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
-    dir.store(&dir.snapshot(last), |file| write_snapshot(file, snapshot, progress))?;
+    let data_files = DataFiles::offline(dir)?;
+    dir.store(&dir.snapshot(last), |file| write_snapshot(file, &data_files, snapshot, progress))?;
     write_log(dir, identity, &install)?;
     dir.write_identity(identity, &mut Vec::new())
 }
@@ -198,20 +253,31 @@ pub(in crate::storage) fn write_log(
     Ok(())
 }
 
-fn write_snapshot(file: &mut File, snapshot: Snapshot, progress: &Progress) -> io::Result<()> {
+/// Stores `snapshot` as a node stores one from its leader, so that the disk never has to hold the
+/// values before compression.
+fn write_snapshot(
+    file: &mut File,
+    data_files: &DataFiles,
+    snapshot: Snapshot,
+    progress: &Progress,
+) -> io::Result<()> {
     // The size in memory exceeds the encoded size, so the progress shown is a lower bound.
     let total = snapshot.store.footprint().data_bytes() as u64;
     let mut encoder = Encoder::new(snapshot, CHUNK_BYTES);
+    let mut receiver = Receiver::new(received_value_limits());
+    let mut directory = data_files.directory(|_| true);
     let mut offset = 0;
     loop {
         let Some((chunk, is_last)) = encoder.chunk(offset).map_err(io::Error::other)? else {
             continue;
         };
-        file.write_all(&chunk)?;
+        file.write_all(&receiver.push(&chunk))?;
+        receiver.spill(&mut directory).map_err(|_| directory.take_failure())?;
         offset += chunk.len() as u64;
         progress.bytes("Writing", offset, total);
         if is_last {
-            return Ok(());
+            let (end, _) = receiver.finish(&mut directory).map_err(|_| directory.take_failure())?;
+            return file.write_all(&end);
         }
     }
 }

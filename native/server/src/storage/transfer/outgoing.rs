@@ -2,7 +2,8 @@
 //!
 //! A thread encodes a clone of the store into the file as fast as the disk allows, drops the clone,
 //! and then reads the chunks that Raft asks for. If the disk has no space for the file, it encodes
-//! each chunk from the clone instead, and gives up once writes have made the clone costly.
+//! each chunk from the clone instead. Writes then have to keep to the follower's pace, so it gives
+//! up if they wait for a follower that has stopped.
 
 use crate::background;
 use crate::storage::clones::CloneHandle;
@@ -120,9 +121,13 @@ impl<F: Fn(Fetched)> Transfer<F> {
             Err(Stop::Failed(error)) if corruption_in(&error).is_some() => return Err(error.into()),
             Err(Stop::Failed(error)) => {
                 let _ = fs::remove_file(&self.path);
-                while !handle.is_costly() {
+                while !handle.holds_up_writes() {
                     self.receive(CLONE_POLL_INTERVAL)?;
-                    self.answer(|offset| encoder.chunk(offset).map_err(io::Error::other))?;
+                    self.answer(|offset| {
+                        let chunk = encoder.chunk(offset).map_err(io::Error::other)?;
+                        handle.advance(chunk.as_ref().map_or(0, |(bytes, _)| bytes.len()));
+                        Ok(chunk)
+                    })?;
                 }
                 return Err(error.into());
             }

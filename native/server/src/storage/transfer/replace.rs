@@ -7,7 +7,7 @@
 
 use crate::error::NodeError;
 use crate::storage::files::datadir::{
-    DataDir, create_directory, io_error, is_present, sync_directory,
+    DataDir, create_directory, io_error, is_present, shorten_reserve, sync_directory,
 };
 use crate::storage::files::layout::{self, MEMBER, SNAP, WAL, member};
 use crate::storage::files::name::{IDENTITY, Name, own_files};
@@ -15,6 +15,7 @@ use crate::storage::files::undo;
 use crate::storage::startup::bootstrap_marker::ARCHIVE;
 use crate::storage::startup::recovery::{self, Content};
 use crate::storage::startup::{quarantine, replaced, succession, wal_dir};
+use crate::storage::system::old_copies::RESTORE_PREFIX;
 use crate::storage::transfer::import;
 use raft_kv_backup::{NewCluster, Progress};
 use raft_kv_core::fencing::Succession;
@@ -85,7 +86,7 @@ pub fn occupant(path: &Path) -> Option<Occupant> {
 /// where that is. The new cluster remembers that it has replaced the one of that data.
 ///
 /// # Errors
-/// The directory is in use or cannot be written. It then still has its data.
+/// The directory is in use, lacks the space, or cannot be written. It then still has its data.
 pub fn replace(
     path: &Path,
     mut cluster: NewCluster,
@@ -100,6 +101,7 @@ pub fn replace(
         cluster.succession.replace(old.cluster, old.incarnation, old.succession.as_ref());
     }
     let _lock = lock(path)?;
+    import::check_space_for(path, &cluster)?;
     let staging = path.join(STAGING);
     let aside =
         import::create(&staging, cluster, node, progress).and_then(|()| rename_member(path));
@@ -177,7 +179,7 @@ fn lock(path: &Path) -> Result<DataDir, NodeError> {
 
 fn rename_member(path: &Path) -> Result<PathBuf, NodeError> {
     let seconds = wall_time().0 / 1_000_000..;
-    let mut names = seconds.map(|second| path.join(format!("before-restore-{second}")));
+    let mut names = seconds.map(|second| path.join(format!("{RESTORE_PREFIX}{second}")));
     let member = member(path);
     let aside = names.find(|name| !name.exists()).expect("it has no end");
     let rename = || {
@@ -196,6 +198,7 @@ fn rename_member(path: &Path) -> Result<PathBuf, NodeError> {
             member.display()
         ))
     })?;
+    shorten_reserve(&aside.join(MEMBER), u64::MAX);
     Ok(aside)
 }
 

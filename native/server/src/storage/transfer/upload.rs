@@ -4,7 +4,7 @@ use crate::error::NodeError;
 use crate::options::NodeOptions;
 use crate::storage::files::datadir::create_private;
 use crate::storage::startup::recovery;
-use crate::storage::transfer::replace;
+use crate::storage::transfer::{import, replace};
 use raft_kv_backup::{Progress, file};
 use raft_kv_core::wire::{RestoreOrder, RestorePlan};
 use std::fs::{self, File};
@@ -31,6 +31,15 @@ pub(crate) fn write(dir: &Path, offset: u64, data: &[u8]) -> io::Result<()> {
         return Err(io::Error::other("another restore is running"));
     }
     file.write_all_at(data, offset)
+}
+
+/// Checks that the disk of `dir` has `needed_bytes` free, counting a file from an earlier attempt.
+///
+/// # Errors
+/// A clause that says what is missing, and what to do.
+pub(crate) fn check_space(dir: &Path, needed_bytes: u64) -> Result<(), String> {
+    let uploaded_bytes = fs::metadata(dir.join(FILE)).map_or(0, |file| file.len());
+    import::check_space(dir, needed_bytes.saturating_sub(uploaded_bytes))
 }
 
 /// Whether `dir` has such a file.

@@ -58,7 +58,7 @@ fn usage(
     let facts = VNode::new("dl")
         .child(fact("Keys", &format::integer(total.keys)))
         .child(fact("Size", &format::bytes(total.bytes as f64)))
-        .child(fact("Quota used", &format::bytes(total.quota_bytes as f64)))
+        .child(fact("Counts for", &format::bytes(total.quota_bytes as f64)))
         .child(fact(since.as_deref().unwrap_or("Writes"), &format::integer(total.writes)));
     let mut largest: Vec<&PrefixUsage> = parts.iter().filter(|part| part.keys > 0).collect();
     largest.sort_by_key(|part| Reverse(part.bytes));

@@ -21,10 +21,11 @@ use crate::storage::files::SYNC_BYTES;
 use crate::storage::files::data::DataFiles;
 use crate::storage::files::datadir::DataDir;
 use crate::storage::files::name::Name;
+use crate::storage::files::reserve::{Backed, Reserve};
 use crate::storage::system::limits::measure_volume;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::replica::storage::{CloneHolder, Shortage, StorageInput};
+use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
 use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
@@ -77,13 +78,16 @@ impl Writer {
         let failed = std::mem::take(&mut self.checkpoint);
         let dir = self.dir.clone();
         let data_files = self.data_files.clone();
+        let reserve = self.reserve.clone();
         let fsyncs = self.fsyncs.clone();
         let reports = self.reports.clone();
         let progress = self.clones.progress(CloneHolder::Checkpoint);
         // Stores are large, so they are dropped on that thread, where the log does not wait for it.
         let run = move || {
             drop(failed);
-            match prepare(&dir, &data_files, &snapshot, &progress, &fsyncs) {
+            let prepared = prepare(&dir, &data_files, &reserve, &snapshot, &progress, &fsyncs);
+            reserve.refill();
+            match prepared {
                 Ok(prepared) => {
                     drop(snapshot);
                     reports.send(StorageInput::CheckpointPrepared);
@@ -127,7 +131,7 @@ impl Writer {
                 Ok(Ok(prepared)) => Checkpoint::Prepared(Box::new(prepared)),
                 Ok(Err((snapshot, failure))) => {
                     failure.ignore_if_full()?;
-                    self.report_shortage(&snapshot);
+                    self.report_shortage();
                     Checkpoint::Failed(snapshot)
                 }
             },
@@ -136,15 +140,10 @@ impl Writer {
         Ok(())
     }
 
-    fn report_shortage(&mut self, snapshot: &Snapshot) {
+    fn report_shortage(&mut self) {
         self.make_space();
-        let free_bytes = measure_volume(self.dir.path()).map_or(0, |volume| volume.free_bytes);
-        let shares_disk = self.dir.log_path() == self.dir.path();
-        self.reports.send(StorageInput::CheckpointFailed(Shortage {
-            missing_bytes: snapshot.store.checkpoint_bytes().saturating_sub(free_bytes),
-            is_deleting: self.preallocator.is_deleting(),
-            spares: if shares_disk { self.preallocator.spares() } else { 0 },
-        }));
+        let is_deleting = self.preallocator.is_deleting();
+        self.reports.send(StorageInput::CheckpointFailed { is_deleting });
     }
 
     /// Makes the prepared checkpoint the one that a restart loads.
@@ -195,6 +194,7 @@ impl Writer {
 fn prepare(
     dir: &DataDir,
     data_files: &DataFiles,
+    reserve: &Reserve,
     snapshot: &Snapshot,
     progress: &Progress,
     fsyncs: &Fsyncs,
@@ -202,7 +202,8 @@ fn prepare(
     // A retry needs the original, which does not have the files of this attempt.
     let mut snapshot = snapshot.clone();
     let free_bytes = measure_volume(dir.path()).map_or(u64::MAX, |volume| volume.free_bytes);
-    let mut directory = data_files.directory(|bytes| progress.advance(bytes));
+    let free_bytes = free_bytes.saturating_add(reserve.bytes());
+    let mut directory = data_files.directory(|bytes| progress.advance(bytes)).backed_by(reserve);
     let written = snapshot.store.write_files(&mut directory, free_bytes);
     written.map_err(|_| Failure::new(dir.path(), directory.take_failure()))?;
 
@@ -215,7 +216,7 @@ fn prepare(
         loop {
             let chunk = encoder.chunk(offset).expect("a local snapshot reads no value");
             let Some((chunk, is_last)) = chunk else { continue };
-            file.write_all(&chunk)?;
+            Backed { file, reserve: Some(reserve) }.write_all(&chunk)?;
             // An early fsync delays no later one of the log, but is of no use while writes wait.
             if !progress.advance(chunk.len()) || is_last {
                 let started_at = Instant::now();

@@ -179,7 +179,8 @@ fn retirement_keeps_a_newer_snapshot_that_is_not_logged_yet() {
     let directory = tempfile::tempdir().unwrap();
     let recovery::Opened { dir, spares, .. } = open(directory.path());
     let dir = Arc::new(dir);
-    let mut spares = Preallocator::start(&dir, spares).unwrap();
+    let reserve = Arc::new(Reserve::new(dir.path()));
+    let mut spares = Preallocator::start(&dir, spares, reserve).unwrap();
     let ids = [(1, 4), (2, 3), (2, 5), (2, 6)].map(|(term, index)| EntryId::new(term, index));
     ids.iter()
         .for_each(|id| dir.store(&dir.snapshot(*id), |file| file.write_all(b"bytes")).unwrap());

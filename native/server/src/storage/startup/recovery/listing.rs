@@ -39,6 +39,7 @@ impl Listing {
                 Name::File(_) => listing.values.push(file),
                 Name::Spare if file.metadata()?.len() >= SEGMENT_BYTES => listing.spares.push(file),
                 Name::Spare | Name::Temporary => listing.temporary.push(file),
+                Name::Reserve => {}
                 Name::Quarantined => listing.quarantined.push(file),
             }
         }

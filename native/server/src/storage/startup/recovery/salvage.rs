@@ -88,7 +88,7 @@ impl Inspected {
 fn read_snapshot(path: &Path) -> Option<Snapshot> {
     let mut file = BufReader::new(OfflineFile::open(path).ok()?);
     let mut decoder = Decoder::for_node(ValueLimits::default());
-    let mut files = Stopped::new(path.parent()?);
+    let files = Stopped::new(path.parent()?);
     loop {
         let chunk = file.fill_buf().ok()?;
         let length = chunk.len();
@@ -96,8 +96,6 @@ fn read_snapshot(path: &Path) -> Option<Snapshot> {
             return decoder.finish_in(&files, &|| true).ok();
         }
         decoder.push(chunk).ok()?;
-        // Without a temporary file, the values stay in memory.
-        let _ = decoder.store_mut().map(|store| files.scratch.spill(store));
         file.consume(length);
     }
 }

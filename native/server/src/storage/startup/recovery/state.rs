@@ -10,7 +10,6 @@ use crate::storage::files::reads::is_missing;
 use crate::storage::log::old_entries::FoundLog;
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
-use raft_kv_core::store::Store;
 use raft_kv_core::values::CorruptFile;
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_kv_core::wal::{
@@ -200,24 +199,20 @@ impl StoredSnapshot {
     /// Those of `load`.
     pub fn read(self, proceed: impl Fn() -> bool) -> Result<Snapshot, RecoveryError> {
         let path = raft_kv_backup::file::parent(&self.path).to_owned();
-        let mut files = Stopped::new(&path);
-        let spill = |store: &mut Store, files: &mut Stopped<'_>| files.scratch.spill(store);
-        self.load(ValueLimits::default(), &mut files, spill, proceed)
+        self.load(ValueLimits::default(), &Stopped::new(&path), proceed)
     }
 
     /// Reads and decodes the snapshot in chunks, since buffering the whole file would double the
-    /// memory use. Calls `proceed` before each read, and fails if that returns `false`. A local
-    /// snapshot gets its keys and values from `files`, and a whole one passes its values to
-    /// `spill`.
+    /// memory use. Calls `proceed` before each read, and fails if that returns `false`. It
+    /// lists its other files, which are in `files`.
     ///
     /// # Errors
     /// The file is unreadable, corrupt or of another version, or is not the snapshot that the log
     /// refers to.
-    pub(super) fn load<D: Explain>(
+    pub(super) fn load(
         self,
         limits: ValueLimits,
-        files: &mut D,
-        mut spill: impl FnMut(&mut Store, &mut D) -> io::Result<()>,
+        files: &impl Explain,
         proceed: impl Fn() -> bool,
     ) -> Result<Snapshot, RecoveryError> {
         let invalid =
@@ -239,10 +234,6 @@ impl StoredSnapshot {
                 break;
             }
             decoder.push(&chunk[..length]).map_err(corrupt)?;
-            if let Some(store) = decoder.store_mut() {
-                spill(store, files)
-                    .map_err(|error| RecoveryError::Unreadable(self.path.clone(), error))?;
-            }
         }
         let snapshot = decoder.finish_in(files, &proceed).map_err(|error| match error {
             SnapshotError::File(id) => match files.explain(id) {

@@ -13,7 +13,6 @@ use raft_kv_core::files::{FileId, FileKind};
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::{LogSize, SnapshotMeta};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::store::journal::undo::UndoSettings;
 use raft_kv_core::wal::{Rebuild, Snapshot};
 use std::cell::Cell;
@@ -104,18 +103,9 @@ impl StoredState {
     ) -> Result<Snapshot, RecoveryError> {
         let files = &mut data_files.directory(|_| false);
         let is_disk_full = Cell::new(false);
-        let spill = |store: &mut Store, files: &mut _| spill(store, files, &is_disk_full, &proceed);
-        let spill_whole = |store: &mut Store, files: &mut _| {
-            // A whole snapshot lists no file, so any there are from an interrupted load of it, and
-            // this one may need their space.
-            if store.values().dirty_bytes() > 0 {
-                data_files.on_loaded(StoreFiles::default());
-            }
-            spill(store, files)
-        };
-        let checkpoint = self.snapshot.map(|(path, meta)| {
-            StoredSnapshot::open(path, &meta)?.load(limits, files, spill_whole, &proceed)
-        });
+        let checkpoint = self
+            .snapshot
+            .map(|(path, meta)| StoredSnapshot::open(path, &meta)?.load(limits, files, &proceed));
         let mut checkpoint = checkpoint.transpose()?.unwrap_or_default();
         checkpoint.store.values_mut().set_limits(limits);
         // Other members can send the values of a lost file. A sole one must not seem to be intact.
@@ -135,7 +125,7 @@ impl StoredState {
             });
             read.map_err(|error| read_error(path, error))?;
             rebuild.push(*number, &bytes).map_err(|error| replay_error(path, error))?;
-            spill(rebuild.store_mut(), files)
+            spill(rebuild.store_mut(), files, &is_disk_full, &proceed)
                 .map_err(|error| RecoveryError::Unreadable(path.clone(), error))?;
         }
         rebuild.finish().map_err(|error| RecoveryError::Corrupt(error.to_string()))

@@ -1,0 +1,296 @@
+//! The space drill: once the cluster has recovered, its nodes move to small disks, and a client
+//! fills those. Writes must resume once enough has been deleted, or the disks have grown.
+//!
+//! The shortages of the fault phase end with the faults, so they would let a run pass in which a
+//! full cluster can never free anything. Here [every byte counts](crate::volumes).
+
+use crate::checker::{Check, CheckFailure, Property, ensure};
+use crate::cluster::Sim;
+use crate::node::Node;
+use crate::options::ROOMY_BYTES;
+use crate::queue::Event;
+use crate::sometimes::Point;
+use crate::undo::Shortage;
+use crate::volumes::{FileSystem, Volumes};
+use raft_kv_core::api::{Caller, Condition, Delete, KeyRange, Op, Txn, Write};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{NodeId, Revision};
+use raft_kv_core::replica::Input;
+use raft_kv_core::replica::storage::{DiskSpace, StorageInput};
+use raft_kv_core::store::Store;
+use raft_kv_core::time::Instant;
+use raft_kv_core::wal::Snapshot;
+
+const PREFIX: &str = "space/";
+
+/// The length of a value, which does not compress.
+const VALUE_BYTES: usize = 2 << 10;
+
+/// The disks have room for about this many values, in addition to the earlier data and the log.
+const VALUES: u64 = 64;
+
+/// A real segment has room for many requests, so a measurement counts at least this for one.
+const SEGMENT_BYTES_MIN: u64 = 16 << 10;
+
+/// How many updates a full store must accept. Their dead values exceed all its free space.
+const UPDATES: u64 = 24;
+
+/// The state of a run's space drill.
+#[derive(Clone, Debug)]
+pub(super) enum SpaceDrill {
+    NotStarted,
+    Running(Drill),
+    /// It has ended, or the run has none.
+    Over,
+}
+
+impl SpaceDrill {
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self, Self::Running(_))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Drill {
+    phase: Phase,
+    /// How many keys the client has created.
+    keys: u64,
+    /// The client's current write, and the revision that it follows.
+    pending: Option<(Write, Revision)>,
+    /// By when that must take effect.
+    deadline: Instant,
+    /// When the client may send it again.
+    retry_at: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The client adds keys until the store is full.
+    Filling,
+    /// It overwrites this many more of them.
+    Updating(u64),
+    /// Another program has taken all free space, and the client tries this many more overwrites.
+    Insisting(u64),
+    /// It deletes this key and every other one below it, perhaps on disks with no free space.
+    Deleting(u64),
+    /// It adds a key.
+    Resuming,
+    /// It deletes all its keys, on large disks.
+    CleaningUp,
+}
+
+impl Node {
+    /// Measures the node's file systems, if their space is counted.
+    pub(super) fn measure_volumes(&mut self) -> Option<DiskSpace> {
+        let volumes = self.volumes.as_mut()?;
+        let own_files = self.replica.as_ref().map(|replica| replica.store().files());
+        Some(volumes.update(&self.disk, &self.checkpoints, own_files.as_ref()))
+    }
+
+    /// Whether the files of a checkpoint of `snapshot` fit, if the space is counted.
+    pub(super) fn fits_checkpoint(&mut self, snapshot: &Snapshot) -> Option<bool> {
+        self.measure_volumes();
+        self.disk.set_free_bytes(self.volumes.as_ref().map(Volumes::checkpoint_room));
+        self.volumes.as_mut().map(|volumes| volumes.try_checkpoint(snapshot))
+    }
+}
+
+impl Sim {
+    /// Starts the drill in a converged cluster, if it is due. Returns whether it is running.
+    pub(super) fn holds_space_drill(&mut self) -> Result<bool, CheckFailure> {
+        if !matches!(self.space_drill, SpaceDrill::NotStarted) {
+            return Ok(self.space_drill.is_running());
+        }
+        self.space_drill = SpaceDrill::Over;
+        let is_wanted =
+            self.options.storage.as_ref().is_some_and(|storage| storage.has_space_drill);
+        let store = self.leader().map(|leader| leader.store()).filter(|_| is_wanted);
+        // The reports of a node that has just failed for good can keep the earlier limits in place.
+        let is_unlimited = |store: &&Store| {
+            store.smaller_limit() > Some(8 * ROOMY_BYTES)
+                && store.quota().is_none()
+                && store.alarms().next().is_none()
+        };
+        let Some(store) = store.filter(is_unlimited) else {
+            return Ok(false);
+        };
+        let data_bytes = 2 * store.footprint().total_bytes() + VALUES * VALUE_BYTES as u64;
+        let segment_bytes = self.options.disk.segment_bytes.max(SEGMENT_BYTES_MIN);
+        let has_two_disks = self.storage_random.chance(400_000);
+        self.coverage.sometimes.hit_if(has_two_disks, Point::SpaceDrillWithTwoDisks);
+        for id in self.drilled_nodes() {
+            let index = self.index_of(id);
+            let node = &mut self.nodes[index];
+            let log_bytes = node.disk.live_log_bytes() + 6 * segment_bytes;
+            let total_bytes = data_bytes * 7 / 4 + if has_two_disks { 0 } else { log_bytes };
+            let log = has_two_disks.then(|| FileSystem::new(log_bytes));
+            node.volumes = Some(Volumes::new(FileSystem::new(total_bytes), log, segment_bytes));
+            if let Some((_, undo)) = &mut node.undo {
+                undo.shortage = Shortage::ForUndo;
+                undo.room_bytes = 0;
+            }
+        }
+        self.space_drill = SpaceDrill::Running(Drill {
+            phase: Phase::Filling,
+            keys: 0,
+            pending: None,
+            deadline: Instant::MAX,
+            retry_at: self.now,
+        });
+        self.on_space_drill_step().map(|()| true)
+    }
+
+    fn drilled_nodes(&self) -> Vec<NodeId> {
+        self.healthy_members().map(|member| member.id).collect()
+    }
+
+    /// Measures all disks, and lets the client go on if the cluster has settled.
+    pub(super) fn on_space_drill_step(&mut self) -> Check {
+        let SpaceDrill::Running(mut drill) = self.space_drill.clone() else { return Ok(()) };
+        for index in 0..self.nodes.len() {
+            self.report_volumes(index)?;
+        }
+        ensure(self.now < drill.deadline, Property::Liveness, || self.describe_drill(&drill))?;
+
+        if let Some(leader) = self.leader().filter(|_| self.has_converged()) {
+            let id = leader.raft().id();
+            let revision = leader.store().revision();
+            let is_full = leader.store().is_full();
+            let may_fail = matches!(drill.phase, Phase::Insisting(_));
+            let is_done = if may_fail {
+                self.checker.unanswered(id).is_none()
+            } else {
+                drill.pending.as_ref().is_none_or(|(_, before)| revision > *before)
+            };
+            if is_done || (is_full && drill.phase == Phase::Filling) {
+                drill.keys +=
+                    u64::from(is_done && drill.pending.is_some() && drill.phase == Phase::Filling);
+                let Some(write) = self.next_write(&mut drill, is_full)? else {
+                    self.space_drill = SpaceDrill::Over;
+                    self.lags.clear();
+                    self.begin_recovery_period();
+                    return Ok(());
+                };
+                let faults = self.options.faults.as_ref().expect("a drill follows the faults");
+                drill.pending = Some((write, revision));
+                drill.deadline = self.now + faults.recovery_timeout;
+                drill.retry_at = self.now;
+            }
+            if let Some((write, _)) = drill.pending.as_ref().filter(|_| self.now >= drill.retry_at)
+                && self.checker.unanswered(id).is_none()
+            {
+                drill.retry_at = self.now + self.options.timing.election_timeout_max;
+                self.call_directly(id, Caller::Node, write.clone().into())?;
+            }
+        }
+        self.space_drill = SpaceDrill::Running(drill);
+        self.queue.at(self.now + self.options.timing.heartbeat_interval, Event::SpaceDrill);
+        Ok(())
+    }
+
+    /// Gives a node a measurement of its disks, and tells it whether its log is full.
+    fn report_volumes(&mut self, index: usize) -> Check {
+        let node = &mut self.nodes[index];
+        let Some(space) = node.measure_volumes() else { return Ok(()) };
+        let is_full = node.volumes.as_ref().is_some_and(Volumes::is_log_full);
+        let id = node.id;
+        if std::mem::replace(&mut node.disk_is_full, is_full) != is_full && node.is_up() {
+            self.deliver(id, Input::DiskFull(is_full))?;
+        }
+        if self.nodes[index].is_up() {
+            self.deliver(id, StorageInput::Space(space).into())?;
+        }
+        Ok(())
+    }
+
+    /// The client's next write, after its last one has taken effect. Returns `None` at the end.
+    fn next_write(
+        &mut self,
+        drill: &mut Drill,
+        is_full: bool,
+    ) -> Result<Option<Write>, CheckFailure> {
+        drill.phase = match drill.phase {
+            Phase::Filling if !is_full => Phase::Filling,
+            Phase::Filling => {
+                ensure(drill.keys >= VALUES, Property::Bounds, || {
+                    format!(
+                        "the store is full with only {} values;{}",
+                        drill.keys,
+                        self.describe_volumes()
+                    )
+                })?;
+                Phase::Updating(UPDATES)
+            }
+            Phase::Updating(1) => self.choose_relief(drill.keys),
+            Phase::Updating(count) => Phase::Updating(count - 1),
+            Phase::Insisting(1) => Phase::Deleting(drill.keys - 1),
+            Phase::Insisting(count) => Phase::Insisting(count - 1),
+            Phase::Deleting(0 | 1) => Phase::Resuming,
+            Phase::Deleting(key) => Phase::Deleting(key - 2),
+            Phase::Resuming => {
+                for node in &mut self.nodes {
+                    node.volumes = None;
+                    node.disk.set_free_bytes(None);
+                    if std::mem::take(&mut node.disk_is_full) && node.is_up() {
+                        node.receive(Input::DiskFull(false));
+                    }
+                }
+                Phase::CleaningUp
+            }
+            Phase::CleaningUp => return Ok(None),
+        };
+        let key = |number: u64| Bytes::from(format!("{PREFIX}{number}"));
+        let random = &mut self.storage_random;
+        let value = Bytes::from(Vec::from_iter((0..VALUE_BYTES).map(|_| random.below(256) as u8)));
+        Ok(Some(match drill.phase {
+            Phase::Filling | Phase::Resuming => Write::set(key(drill.keys), value, Condition::Any),
+            Phase::Updating(_) | Phase::Insisting(_) => {
+                Write::set(key(random.below(drill.keys)), value, Condition::Any)
+            }
+            Phase::Deleting(number) => Write::delete(key(number), Condition::Any),
+            Phase::CleaningUp => Write::Txn(Txn::from(Op::Delete(Delete {
+                keys: KeyRange::Prefix(PREFIX.into()),
+                previous: false,
+            }))),
+        }))
+    }
+
+    /// Lets another program take the free space in most runs. The operator then either deletes half
+    /// of the `keys`, which leaves no file wholly dead, or enlarges the disks.
+    fn choose_relief(&mut self, keys: u64) -> Phase {
+        let is_filled = self.storage_random.chance(700_000);
+        let deletes = self.storage_random.chance(700_000);
+        for volumes in self.nodes.iter_mut().filter_map(|node| node.volumes.as_mut()) {
+            if is_filled {
+                volumes.fill();
+            }
+            if !deletes {
+                volumes.data.total_bytes *= 2;
+            }
+        }
+        self.coverage.sometimes.hit_if(is_filled && deletes, Point::DeletedFromExhaustedDisks);
+        self.coverage.sometimes.hit_if(!deletes, Point::DisksEnlarged);
+        match (deletes, is_filled) {
+            (true, true) => Phase::Insisting(UPDATES),
+            (true, false) => Phase::Deleting(keys - 1),
+            (false, _) => Phase::Resuming,
+        }
+    }
+
+    fn describe_drill(&self, drill: &Drill) -> String {
+        let expected = match drill.phase {
+            Phase::Filling => "a put fails although the store is not full",
+            Phase::Updating(_) => "an update that does not grow the full store fails",
+            Phase::Insisting(_) => "a put on full disks is never answered",
+            Phase::Deleting(_) | Phase::CleaningUp => "a delete fails on full disks",
+            Phase::Resuming => "writes do not resume although there is space again",
+        };
+        format!("{expected};{}{}", self.describe_volumes(), self.describe_nodes())
+    }
+
+    fn describe_volumes(&self) -> String {
+        let measured =
+            self.nodes.iter().filter_map(|node| Some((node.id, node.volumes.as_ref()?.space())));
+        measured.map(|(id, space)| format!(" node {id} has {space:?};")).collect()
+    }
+}
