@@ -89,6 +89,7 @@ impl Replica {
     /// Tells the leader about this node's disk and quota, and all members about its memory, if that
     /// is due.
     pub(super) fn report_limits(&mut self) {
+        self.quotas.check_space(&self.state);
         if let Some(report) = self.quotas.poll_memory(&self.state) {
             let members = self.state.raft.configuration().members.keys().copied();
             for to in Vec::from_iter(members.filter(|to| *to != self.state.config.id)) {

@@ -193,7 +193,6 @@ impl Replica {
     /// Starts the writes for which the window has room, and refuses those that have waited too
     /// long.
     pub(super) fn serve_writes(&mut self) {
-        self.quotas.check_space(&self.state);
         let backpressure = self.storage.backpressure(&self.state);
         self.writes.set_backpressure(backpressure);
         let awaits_space = self.quotas.awaits_space(&self.state);

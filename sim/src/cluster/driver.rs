@@ -54,6 +54,7 @@ impl Sim {
             self.report_limits(index);
         }
         self.retain_log(index);
+        let exhausted_at = self.last_index_if_exhausted(index);
         let node = &mut self.nodes[index];
         if node.is_paused() {
             return Ok(());
@@ -95,6 +96,7 @@ impl Sim {
         }
         self.execute_effects(index, Replica::effects_within)?;
         self.check_awaited_checkpoint(index)?;
+        self.check_puts_refused(index, exhausted_at)?;
         self.check_reads(index)?;
         self.check_repair_progress()?;
         self.finish_purge(index);

@@ -33,7 +33,7 @@ const VALUES: u64 = 64;
 const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 
 /// How many updates a full store must accept. Their dead values exceed all its free space.
-const UPDATES: u64 = 24;
+const UPDATES: u64 = 48;
 
 /// The state of a run's space drill.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ enum Phase {
     Updating(u64),
     /// Another program has taken all free space, and the client tries this many more overwrites.
     Insisting(u64),
-    /// It deletes this key and every other one below it, perhaps on disks with no free space.
+    /// It deletes this key and some below it, perhaps on disks with no free space.
     Deleting(u64),
     /// It adds a key.
     Resuming,
@@ -225,8 +225,9 @@ impl Sim {
             Phase::Updating(count) => Phase::Updating(count - 1),
             Phase::Insisting(1) => Phase::Deleting(drill.keys - 1),
             Phase::Insisting(count) => Phase::Insisting(count - 1),
-            Phase::Deleting(0 | 1) => Phase::Resuming,
-            Phase::Deleting(key) => Phase::Deleting(key - 2),
+            Phase::Deleting(key) => {
+                (0..key).rfind(is_deleted).map_or(Phase::Resuming, Phase::Deleting)
+            }
             Phase::Resuming => {
                 for node in &mut self.nodes {
                     node.volumes = None;
@@ -255,7 +256,7 @@ impl Sim {
         }))
     }
 
-    /// Lets another program take the free space in most runs. The operator then either deletes half
+    /// Lets another program take the free space in most runs. The operator then either deletes some
     /// of the `keys`, which leaves no file wholly dead, or enlarges the disks.
     fn choose_relief(&mut self, keys: u64) -> Phase {
         let is_filled = self.storage_random.chance(700_000);
@@ -271,7 +272,7 @@ impl Sim {
         self.coverage.sometimes.hit_if(is_filled && deletes, Point::DeletedFromExhaustedDisks);
         self.coverage.sometimes.hit_if(!deletes, Point::DisksEnlarged);
         match (deletes, is_filled) {
-            (true, true) => Phase::Insisting(UPDATES),
+            (true, true) => Phase::Insisting(UPDATES / 4),
             (true, false) => Phase::Deleting(keys - 1),
             (false, _) => Phase::Resuming,
         }
@@ -285,7 +286,12 @@ impl Sim {
             Phase::Deleting(_) | Phase::CleaningUp => "a delete fails on full disks",
             Phase::Resuming => "writes do not resume although there is space again",
         };
-        format!("{expected};{}{}", self.describe_volumes(), self.describe_nodes())
+        let stored_bytes = self.leader().map(|leader| leader.store_status().stored_bytes);
+        let volumes = self.describe_volumes();
+        format!(
+            "{expected}; the data counts for {stored_bytes:?};{volumes}{}",
+            self.describe_nodes()
+        )
     }
 
     fn describe_volumes(&self) -> String {
@@ -293,4 +299,10 @@ impl Sim {
             self.nodes.iter().filter_map(|node| Some((node.id, node.volumes.as_ref()?.space())));
         measured.map(|(id, space)| format!(" node {id} has {space:?};")).collect()
     }
+}
+
+/// Three keys of seven are deleted. That is enough by the rule of four fifths, and too few for a
+/// file to be rewritten on a disk that has room.
+fn is_deleted(key: &u64) -> bool {
+    key % 7 % 2 == 1
 }

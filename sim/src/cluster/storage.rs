@@ -7,7 +7,9 @@ use crate::options::{Resource, StorageEvent, StorageOptions};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::undo::Shortage;
-use raft_kv_core::api::{Caller, Write};
+use raft_kv_core::api::{Caller, Command, Op, Write};
+use raft_kv_core::id::Index;
+use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
 use raft_kv_core::replica::{Input, Replica};
 use std::time::Duration;
@@ -69,6 +71,38 @@ impl Sim {
             let measured = self.measure_disk(index);
             self.nodes[index].receive(measured.expect("the node has a disk to measure").into());
         }
+    }
+
+    /// The last index of a sole voter, if it has known for a while that its disk has no free space.
+    pub(super) fn last_index_if_exhausted(&self, index: usize) -> Option<Index> {
+        let node = &self.nodes[index];
+        let (_, disk) = node.undo.as_ref()?;
+        let is_exhausted = disk.shortage == Shortage::ForAnything
+            && node.checkpoints.is_idle()
+            && !node.disk_is_full;
+        let replica =
+            node.replica().filter(|replica| is_exhausted && replica.full_disk().is_some())?;
+        let is_sole_voter = replica.raft().configuration().all_voters().eq([node.id]);
+        (is_sole_voter && self.is_leader(index)).then(|| replica.raft().log().last_index())
+    }
+
+    /// Checks that such a node has logged no put since its log ended with entry `before`.
+    pub(super) fn check_puts_refused(&self, index: usize, before: Option<Index>) -> Check {
+        let Some((before, last)) = before.zip(self.last_index_if_exhausted(index)) else {
+            return Ok(());
+        };
+        let node = &self.nodes[index];
+        let is_put = |entry: &Entry| match &entry.payload {
+            Payload::Command(bytes) => {
+                Command::decode(bytes).is_some_and(|command| puts(&command.write))
+            }
+            _ => false,
+        };
+        let entry_at = |index| node.replica()?.raft().log().entry(Index(index));
+        let has_put = (before.next().0..=last.0).filter_map(entry_at).any(is_put);
+        ensure(!has_put, Property::Bounds, || {
+            format!("node {} logs a put, although its disk has no free space", node.id)
+        })
     }
 
     /// Acts as the operator if the leader has refused a node as too small. A real node stops then,
@@ -159,4 +193,9 @@ fn disk_capacity(storage: &StorageOptions, node: &Node) -> DiskCapacity {
     let initial = if storage.has_short_disks { node.id.0 % 2 } else { 0 };
     let available = size - size / 8 * node.disk_eighths_taken.unwrap_or(initial);
     DiskCapacity { available, ..DiskCapacity::of(size) }
+}
+
+fn puts(write: &Write) -> bool {
+    let Write::Txn(txn) = write else { return false };
+    txn.success.iter().any(|op| matches!(op, Op::Put(_)))
 }
