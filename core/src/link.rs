@@ -215,7 +215,7 @@ impl Links {
     pub fn set_capacity(&mut self, bytes: u64) {
         let Local { identity, settings, .. } = &mut self.local;
         identity.capacity_bytes = Some(bytes);
-        let allowed_bytes = settings.clone().with_capacity(bytes).message_bytes_max;
+        let allowed_bytes = settings.with_capacity(bytes).message_bytes_max;
         settings.message_bytes_max = settings.message_bytes_max.max(allowed_bytes);
     }
 

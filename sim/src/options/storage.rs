@@ -137,9 +137,9 @@ impl Options {
             has_space_drill: random.chance(100_000),
         });
         if self.storage.as_ref().is_some_and(|storage| storage.has_space_drill) {
-            // A real disk is much larger than a segment or a value file.
+            // A real disk is much larger than a segment or a value file, which has many values.
             self.disk.segment_bytes = self.disk.segment_bytes.min(16 << 10);
-            self.limits.values.file_bytes = self.limits.values.file_bytes.min(8 << 10);
+            self.limits.values.file_bytes = 8 << 10;
         }
         self
     }
