@@ -137,7 +137,7 @@ impl Quotas {
     /// Notes whether this node leads, and lacks a quorum of voters that are up and have free space.
     pub(super) fn check_space(&mut self, state: &State) {
         let is_exhausted =
-            |report: &Report| report.current_disk(state.now).is_some_and(|disk| disk.is_exhausted);
+            |report: &Report| report.last_disk().is_some_and(|disk| disk.is_exhausted);
         let lacks_quorum = || {
             let configuration = state.raft.configuration();
             let is_up = |voter| voter == state.config.id || state.raft.inspect().is_up(voter);

@@ -22,6 +22,7 @@
 mod checkpoints;
 mod clones;
 mod donor;
+mod exhaustion;
 mod measurement;
 mod pacing;
 mod protocol;
@@ -226,12 +227,13 @@ impl Storage {
         self.space.set_log_full(is_full);
     }
 
-    /// Whether the node must take no more commands: its log has no room for them, or its memory has
-    /// none for their values, because they cannot be flushed.
+    /// Whether the node must take no more commands: its log or its reserve has no room for them, or
+    /// its memory has none for their values, because they cannot be flushed.
     pub(super) fn is_full(&self, state: &State) -> bool {
         // Up to here, the node still takes the deletes that may make room.
         let dirty_bytes_max = state.config.limits.values.dirty_bytes_max.saturating_mul(3) / 2;
         self.space.is_log_full()
+            || self.space.is_outvoted()
             || (self.checkpoints.keeps_failing()
                 && state.store.values().dirty_bytes() > dirty_bytes_max)
     }

@@ -54,6 +54,8 @@ pub(crate) struct Mvcc {
     newest_bytes: u64,
     /// The parts of `live_bytes`, `history_bytes` and `freeable_total` that are large values.
     live_large_bytes: usize,
+    /// The length of those values, which is not rounded up as their memory is.
+    live_large_length: usize,
     history_large_bytes: usize,
     large_total: u64,
     defragmenter: Defragmenter,
@@ -85,6 +87,7 @@ impl Mvcc {
             freeable_total: 0,
             newest_bytes: 0,
             live_large_bytes: 0,
+            live_large_length: 0,
             history_large_bytes: 0,
             large_total: 0,
             defragmenter: Defragmenter::default(),
@@ -126,6 +129,11 @@ impl Mvcc {
 
     pub(crate) fn live_large_bytes(&self) -> u64 {
         self.live_large_bytes as u64
+    }
+
+    /// The total length of the current large values in bytes.
+    pub(crate) fn live_large_length(&self) -> u64 {
+        self.live_large_length as u64
     }
 
     pub(crate) fn history_large_bytes(&self) -> u64 {
@@ -405,6 +413,7 @@ impl Mvcc {
         self.live_bytes += version.size();
         self.live_data_bytes += version.data_bytes();
         self.live_large_bytes += version.large_bytes();
+        self.live_large_length += version.large_length();
     }
 
     /// Undoes [`Mvcc::count_live`] if there is a `version`, and returns its lease.
@@ -414,6 +423,7 @@ impl Mvcc {
         self.live_bytes -= version.size();
         self.live_data_bytes -= version.data_bytes();
         self.live_large_bytes -= version.large_bytes();
+        self.live_large_length -= version.large_length();
         version.lease
     }
 

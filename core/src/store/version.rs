@@ -131,6 +131,12 @@ impl Version {
     pub(crate) fn large_bytes(&self) -> usize {
         large_bytes(self.value_bytes())
     }
+
+    /// The length of its value if that is large, and otherwise 0.
+    pub(super) fn large_length(&self) -> usize {
+        let length = self.value_bytes();
+        if length > SMALL_BYTES_MAX { length } else { 0 }
+    }
 }
 
 /// A put or a delete in the history.

@@ -26,6 +26,9 @@ const PREFIX: &str = "space/";
 /// The length of a value, which does not compress.
 const VALUE_BYTES: usize = 2 << 10;
 
+/// The most that its key counts for in the journal, where a block may have a single record.
+const KEY_BYTES: u64 = 256;
+
 /// The disks have room for about this many values, in addition to the earlier data and the log.
 const VALUES: u64 = 64;
 
@@ -55,6 +58,7 @@ pub(super) struct Drill {
     phase: Phase,
     /// How many keys the client has created.
     keys: u64,
+    has_deleted: bool,
     /// The client's current write, and the revision that it follows.
     pending: Option<(Write, Revision)>,
     /// By when that must take effect.
@@ -114,7 +118,8 @@ impl Sim {
         let Some(store) = store.filter(is_unlimited) else {
             return Ok(false);
         };
-        let data_bytes = 2 * store.footprint().total_bytes() + VALUES * VALUE_BYTES as u64;
+        let data_bytes =
+            2 * store.footprint().total_bytes() + VALUES * (VALUE_BYTES as u64 + KEY_BYTES);
         let segment_bytes = self.options.disk.segment_bytes.max(SEGMENT_BYTES_MIN);
         let has_two_disks = self.storage_random.chance(400_000);
         self.coverage.sometimes.hit_if(has_two_disks, Point::SpaceDrillWithTwoDisks);
@@ -133,6 +138,7 @@ impl Sim {
         self.space_drill = SpaceDrill::Running(Drill {
             phase: Phase::Filling,
             keys: 0,
+            has_deleted: false,
             pending: None,
             deadline: Instant::MAX,
             retry_at: self.now,
@@ -162,7 +168,16 @@ impl Sim {
             } else {
                 drill.pending.as_ref().is_none_or(|(_, before)| revision > *before)
             };
-            if is_done || (is_full && drill.phase == Phase::Filling) {
+            // If the keys of the other clients take much, the deletes may not have been enough. The
+            // store is then rightly full, since its files have nothing that could be freed.
+            let files_bytes = self.nodes[self.index_of(id)]
+                .volumes
+                .as_ref()
+                .map(|volumes| volumes.space().store_bytes);
+            let has_nothing_to_free = files_bytes <= Some(leader.store_status().stored_bytes);
+            let ends_if_full = drill.phase == Phase::Filling
+                || (drill.phase == Phase::Resuming && has_nothing_to_free && drill.has_deleted);
+            if is_done || (is_full && ends_if_full) {
                 drill.keys +=
                     u64::from(is_done && drill.pending.is_some() && drill.phase == Phase::Filling);
                 let Some(write) = self.next_write(&mut drill, is_full)? else {
@@ -240,6 +255,7 @@ impl Sim {
             }
             Phase::CleaningUp => return Ok(None),
         };
+        drill.has_deleted |= matches!(drill.phase, Phase::Deleting(_));
         let key = |number: u64| Bytes::from(format!("{PREFIX}{number}"));
         let random = &mut self.storage_random;
         let value = Bytes::from(Vec::from_iter((0..VALUE_BYTES).map(|_| random.below(256) as u8)));

@@ -117,7 +117,7 @@ impl Checkpoints {
             return false;
         }
         let seconds = (config.limits.snapshot_log_bytes as u64).div_ceil(bytes);
-        let delay = if store.values().is_disk_short() {
+        let delay = if store.values().is_disk_short() && !self.has_failed {
             config.timing.heartbeat_interval
         } else {
             Duration::from_secs(seconds).min(config.limits.checkpoint_delay_max)

@@ -24,12 +24,12 @@
 
 use crate::id::Index;
 use crate::replica::state::State;
+use crate::replica::storage::exhaustion::Exhaustion;
 use crate::replica::storage::measurement::{DiskCapacity, DiskSpace, Volume};
 use crate::replica::storage::protocol::StorageTask;
 use crate::request::FullDisk;
 use crate::store::Store;
 use crate::store::journal::undo::Removal;
-use crate::time::Instant;
 use crate::wal::SEGMENT_BYTES;
 
 /// The data leaves this fraction of the space.
@@ -143,8 +143,7 @@ pub(super) struct Space {
     available_bytes: u64,
     /// The size that the reserve should have.
     reserve_bytes: u64,
-    /// Since when every measurement has found the disk exhausted.
-    exhausted_at: Option<Instant>,
+    exhaustion: Option<Exhaustion>,
     /// What the undo history may take without crowding the disk, by the latest measurement.
     undo_room: u64,
     /// Whether the log has used up its spare segments.
@@ -187,7 +186,11 @@ impl Space {
             self.resize_reserve(bytes, tasks);
         }
 
-        self.exhausted_at = self.is_exhausted().then(|| self.exhausted_at.unwrap_or(state.now));
+        self.exhaustion = match self.exhaustion {
+            _ if !self.is_exhausted() => None,
+            Some(exhaustion) => Some(exhaustion.continued(state)),
+            None => Some(Exhaustion::new(state)),
+        };
 
         let available = |own_bytes: u64| {
             space.room_in(space.data.free_bytes.saturating_add(own_bytes), self.reserve_bytes)
@@ -240,6 +243,15 @@ impl Space {
         })
     }
 
+    /// Whether puts keep coming although the disk is [exhausted](Exhaustion), and have taken a
+    /// quarter of the reserve.
+    pub(super) fn is_outvoted(&self) -> bool {
+        let is_eaten = |space: DiskSpace| {
+            space.data.free_bytes.saturating_add(space.reserve_bytes) < self.reserve_bytes / 4 * 3
+        };
+        self.exhaustion.is_some_and(Exhaustion::is_outvoted) && self.latest.is_some_and(is_eaten)
+    }
+
     pub(super) fn is_log_full(&self) -> bool {
         self.is_log_full
     }
@@ -252,7 +264,8 @@ impl Space {
     /// count.
     pub(super) fn full_disk(&self, state: &State, has_no_room: bool) -> Option<FullDisk> {
         let patience = state.config.timing.request_timeout / 5;
-        let is_exhausted = self.exhausted_at.is_some_and(|since| state.now - since >= patience);
+        let is_exhausted = self.is_outvoted()
+            || self.exhaustion.is_some_and(|exhaustion| state.now - exhaustion.since >= patience);
         if has_no_room || is_exhausted || (self.is_log_full && !self.has_log_disk()) {
             Some(FullDisk::Data)
         } else {

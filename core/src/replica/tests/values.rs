@@ -266,3 +266,15 @@ fn members_that_replay_their_logs_help_each_other() {
     assert_repaired(&mut cluster, 0);
     assert_repaired(&mut cluster, 1);
 }
+
+#[test]
+fn data_counts_for_its_length_until_a_checkpoint_has_compressed_it() {
+    let mut cluster = Cluster { holds_checkpoints: true, ..Cluster::new(1) };
+    let stored_bytes = |cluster: &Cluster| cluster.nodes[0].0.store_status().stored_bytes;
+    // The memory of this value is rounded up by 14,000 bytes.
+    cluster.call(0, put("long", &"x".repeat(500))).unwrap();
+    assert!((100_000..101_000).contains(&stored_bytes(&cluster)));
+    cluster.holds_checkpoints = false;
+    cluster.run(SECOND);
+    assert!(stored_bytes(&cluster) < 2_000);
+}

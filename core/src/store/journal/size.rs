@@ -54,7 +54,7 @@ impl Store {
     /// About how many bytes of files the current keys, their values and the leases need. Values
     /// count in full until a checkpoint has shown how well they compress.
     pub fn stored_bytes(&self, compression: Compression) -> u64 {
-        let value_bytes = self.mvcc.live_large_bytes();
+        let value_bytes = self.mvcc.live_large_length();
         let flushed_bytes = value_bytes.min(compression.values.memory_bytes);
         compression.values.of(flushed_bytes)
             + (value_bytes - flushed_bytes)
@@ -65,7 +65,7 @@ impl Store {
     pub(crate) fn copy_bytes(&self, compression: Compression) -> u64 {
         let history = |limit| self.footprint().history_from(limit, self.compact_revision());
         let value_bytes =
-            self.mvcc.live_large_bytes() + history(Limit::Disk) - history(Limit::Memory);
+            self.mvcc.live_large_length() + history(Limit::Disk) - history(Limit::Memory);
         let key_bytes = JOURNAL_BASES * self.current_key_bytes() + history(Limit::Memory);
         compression.values.of(value_bytes) + compression.journal.of(key_bytes)
     }
