@@ -350,11 +350,16 @@ impl Values {
         usual.sum::<u64>().max(self.gain_max_if_short())
     }
 
+    /// Asks for another checkpoint if the disk is short, because this one had less room than usual.
+    pub(crate) fn postpone_if_short(&mut self) {
+        self.files.needs_flush |= self.gain_max_if_short() > 0;
+    }
+
     fn gain_max_if_short(&self) -> u64 {
         if self.is_disk_short { collection::gain_max_if_short(&self.files) } else { 0 }
     }
 
-    /// Rewrites a bounded number of files, and returns the length of the new ones. `find` must pass
+    /// Rewrites a bounded number of files. `find` must pass
     /// each needed value that its first argument selects to its second. It is called only if there
     /// is something to rewrite, and twice on a short disk.
     ///
@@ -366,7 +371,7 @@ impl Values {
         floor: Revision,
         mut find: impl FnMut(&dyn Fn(Handle) -> bool, &mut dyn FnMut(Reference)),
         directory: &mut dyn Directory,
-    ) -> Result<u64, NoSpace> {
+    ) -> Result<(), NoSpace> {
         self.files.on_checkpoint();
         let counted_bytes = (self.gain_max_if_short() > 0).then(|| {
             let mut bytes = vec![0; self.files.list().len()];
@@ -380,7 +385,7 @@ impl Values {
         let mut rewrites = self.rewrites(collection, counted_bytes.as_deref());
         self.files.needs_flush = collection::limit(&mut rewrites, collection);
         if rewrites.is_empty() {
-            return Ok(0);
+            return Ok(());
         }
         let mut is_selected = vec![false; self.files.list().len()];
         rewrites.iter().for_each(|rewrite| is_selected[rewrite.files.clone()].fill(true));
@@ -406,11 +411,10 @@ impl Values {
                 Err(WriteError::NoSpace) => return Err(NoSpace),
             }
         }
-        let written_bytes = written.iter().map(|file| file.file.entry.length).sum();
         self.files.replace(|number| replaced.contains(&number), written);
         self.files.corruption = corruption;
         self.on_new_files();
-        Ok(written_bytes)
+        Ok(())
     }
 
     fn rewrites(

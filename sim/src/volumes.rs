@@ -7,7 +7,6 @@ use crate::checkpoints::{Checkpoints, Stage};
 use crate::disk::Disk;
 use raft_kv_core::files::MemoryDirectory;
 use raft_kv_core::replica::storage::{DiskSpace, Volume};
-use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::wal::Snapshot;
 
 /// A log keeps this many spare segments, and is full with fewer than one less.
@@ -108,15 +107,15 @@ impl Volumes {
         self.space().data.free_bytes + self.reserve_bytes
     }
 
-    /// Does the background work of a real node that has this `disk`, these `checkpoints`, and a
-    /// store with its `own` files. Returns the measurement after that.
+    /// Does the background work of a real node that has this `disk`, these `checkpoints`, and
+    /// `store_bytes` of value files and journal files. Returns the measurement after that.
     pub(crate) fn update(
         &mut self,
         disk: &Disk,
         checkpoints: &Checkpoints,
-        own: Option<&StoreFiles>,
+        store_bytes: u64,
     ) -> DiskSpace {
-        self.store_bytes = disk.held_bytes(own, checkpoints.undo_released);
+        self.store_bytes = store_bytes;
         if !matches!(checkpoints.stage, Stage::Prepared(_) | Stage::Logging) {
             self.prepared_bytes = 0;
         }

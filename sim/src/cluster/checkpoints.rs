@@ -291,6 +291,6 @@ impl Sim {
 }
 
 /// The revision up to which a driver holds no undo history from the start: all, if that is off.
-fn unwanted(replica: &Replica) -> Revision {
+pub(super) fn unwanted(replica: &Replica) -> Revision {
     Revision(if replica.undo_settings().is_some() { 0 } else { u64::MAX })
 }

@@ -6,6 +6,7 @@
 
 use crate::checker::{Check, CheckFailure, Property, ensure};
 use crate::cluster::Sim;
+use crate::cluster::checkpoints::unwanted;
 use crate::node::Node;
 use crate::options::ROOMY_BYTES;
 use crate::queue::Event;
@@ -15,8 +16,8 @@ use crate::volumes::{FileSystem, Volumes};
 use raft_kv_core::api::{Caller, Condition, Delete, KeyRange, Op, Txn, Write};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_core::replica::Input;
 use raft_kv_core::replica::storage::{DiskSpace, StorageInput};
+use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::Snapshot;
@@ -88,7 +89,10 @@ impl Node {
     pub(super) fn measure_volumes(&mut self) -> Option<DiskSpace> {
         let volumes = self.volumes.as_mut()?;
         let own_files = self.replica.as_ref().map(|replica| replica.store().files());
-        Some(volumes.update(&self.disk, &self.checkpoints, own_files.as_ref()))
+        let unwanted = self.replica.as_ref().map(unwanted).unwrap_or_default();
+        let released = self.checkpoints.undo_released.max(unwanted);
+        let store_bytes = self.disk.held_bytes(own_files.as_ref(), released);
+        Some(volumes.update(&self.disk, &self.checkpoints, store_bytes))
     }
 
     /// Whether the files of a checkpoint of `snapshot` fit, if the space is counted.
@@ -311,9 +315,12 @@ impl Sim {
     }
 
     fn describe_volumes(&self) -> String {
-        let measured =
-            self.nodes.iter().filter_map(|node| Some((node.id, node.volumes.as_ref()?.space())));
-        measured.map(|(id, space)| format!(" node {id} has {space:?};")).collect()
+        let describe = |node: &Node| {
+            let space = node.volumes.as_ref()?.space();
+            let store = node.replica().map(Replica::store_status);
+            Some(format!(" node {} has {space:?} and {store:?};", node.id))
+        };
+        self.nodes.iter().filter_map(describe).collect()
     }
 }
 

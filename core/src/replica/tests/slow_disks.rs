@@ -4,6 +4,7 @@ use super::cluster::{Cluster, SECOND, STEP, compare, large, put};
 use super::*;
 use crate::api::WatchEvent;
 use crate::raft::{Change, DiskHealth, NotReady};
+use crate::replica::storage::{DiskSpace, Volume};
 use crate::request::Stall;
 
 #[test]
@@ -94,4 +95,26 @@ fn leader_that_removes_itself_answers_all_that_it_has_committed() {
     cluster.run(STEP * 4);
     assert!(matches!(cluster.reply(write), Some(Ok(Reply::Txn(result))) if result.succeeded));
     assert_eq!(cluster.get(1, "a"), Ok(Some(large("a"))));
+}
+
+#[test]
+fn node_without_free_space_stops_taking_commands_only_if_puts_keep_coming() {
+    for (is_put, is_full) in [(false, false), (true, true)] {
+        let mut cluster = Cluster::new(3);
+        let measured = |free_bytes| {
+            let volume = Volume { total_bytes: 1 << 30, free_bytes };
+            (2, StorageInput::Space(DiskSpace::empty(volume)).into())
+        };
+        for _ in 0..6 {
+            cluster.inputs.push(measured(0));
+            let write =
+                if is_put { put("a", "x") } else { Write::delete("a".into(), Condition::Any) };
+            cluster.call(0, write).unwrap();
+            cluster.run(STEP * 20);
+        }
+        assert_eq!(cluster.nodes[2].0.raft().inspect().disk_is_full(), is_full);
+        cluster.inputs.push(measured(1 << 29));
+        cluster.run(SECOND);
+        assert_eq!(cluster.nodes[2].0.applied_index(), cluster.nodes[0].0.applied_index());
+    }
 }

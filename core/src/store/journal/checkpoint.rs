@@ -46,9 +46,13 @@ impl Store {
         let mut store = self.clone();
         store.values.flush(directory)?;
         store.count_deaths();
-        let rewritten_bytes = store.collect_values(room_bytes, directory)?;
+        // A base goes first, because a short disk may always have something to rewrite.
         let base_bytes = store.base_file_bytes(self.compression());
-        let wants_base = store.wants_base() && rewritten_bytes + base_bytes <= room_bytes;
+        let wants_base = store.wants_base() && base_bytes <= room_bytes;
+        store.collect_values(room_bytes - if wants_base { base_bytes } else { 0 }, directory)?;
+        if wants_base {
+            store.values.postpone_if_short();
+        }
         store.extend_journal(wants_base || store.needs_base(), directory)?;
         *self = store;
         Ok(())
@@ -104,12 +108,12 @@ impl Store {
         Collection { purge: self.last_purge.revision, search_bytes, room_bytes, usual_bytes }
     }
 
-    /// Rewrites the value files that are due. Returns the length of the new files.
+    /// Rewrites the value files that are due.
     fn collect_values(
         &mut self,
         room_bytes: u64,
         directory: &mut dyn Directory,
-    ) -> Result<u64, NoSpace> {
+    ) -> Result<(), NoSpace> {
         let collection = self.collection(room_bytes);
         let horizon = self.values.files().horizon();
         let floor = self.mvcc.floor();
@@ -126,9 +130,9 @@ impl Store {
                 corrupt.extend(result.is_err().then_some(changes.file.entry.number));
             }
         };
-        let written_bytes = self.values.collect(collection, floor, find, directory)?;
+        self.values.collect(collection, floor, find, directory)?;
         corrupt.into_iter().for_each(|number| _ = self.mark_corrupt_journal(number));
-        Ok(written_bytes)
+        Ok(())
     }
 
     /// Adds the changes and the rows that the journal lacks, and perhaps a new base.
