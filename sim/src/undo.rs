@@ -47,6 +47,8 @@ pub(crate) struct UndoDisk {
     is_admitted: Option<bool>,
     /// Whether the node has been removed from the cluster, and has not applied its return.
     pub(crate) is_removed: bool,
+    /// Whether any node has ever adopted a configuration without it, since its admission.
+    pub(crate) was_left_out: bool,
     /// What was compacted before its admission.
     pub(crate) before_admission: Revision,
 }
@@ -71,6 +73,7 @@ impl UndoDisk {
             excused: Revision(0),
             is_admitted: None,
             is_removed: false,
+            was_left_out: false,
             before_admission: Revision(0),
             random,
         }
@@ -79,6 +82,8 @@ impl UndoDisk {
     /// The settings of a starting node whose log ends with `log_end`. Returns `None` if an operator
     /// has turned the history off for this start.
     pub(crate) fn open(&mut self, log_end: Index) -> Option<UndoSettings> {
+        // The node may meet its removal for the first time in its log (seeds 126008420, 126008885).
+        self.is_removed |= self.was_left_out;
         let is_on = !self.random.chance(self.off_ppm);
         if !std::mem::replace(&mut self.is_on, is_on) {
             self.settings.since = log_end;

@@ -46,6 +46,15 @@ impl Sim {
     /// Checks that a node has lost no history without a cause, and has none that it must not keep.
     /// Now and then, compares a part of that history with the model.
     pub(super) fn check_undo(&mut self, index: usize, effects: &Effects) -> Check {
+        for event in &effects.events {
+            let RaftEvent::ConfigurationAdopted { configuration, .. } = event else { continue };
+            let members = &configuration.members;
+            for node in self.nodes.iter_mut().filter(|node| !members.contains_key(&node.id)) {
+                if let Some((_, undo)) = &mut node.undo {
+                    undo.was_left_out |= undo.was_admitted();
+                }
+            }
+        }
         let node = &mut self.nodes[index];
         let has_unread_reports = node.waiting() > 0;
         let (Some(replica), Some((_, undo))) = (&node.replica, &mut node.undo) else {

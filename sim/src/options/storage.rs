@@ -140,6 +140,8 @@ impl Options {
             // A real disk is much larger than a segment or a value file, which has many values.
             self.disk.segment_bytes = self.disk.segment_bytes.min(16 << 10);
             self.limits.values.file_bytes = 8 << 10;
+            // Each chunk of a snapshot adds a record to the log, which is tiny beside a real chunk.
+            self.limits.snapshot_chunk_bytes = self.limits.snapshot_chunk_bytes.max(4 << 10);
         }
         self
     }
