@@ -8,8 +8,8 @@
 //! disks are full. If a quorum is *exhausted* all the same, the leader accepts no puts at all, so
 //! that the remaining space is left for deletes. One full disk stops only its own node.
 //!
-//! The quota is the smallest that any running voter was given. A follower reports its own for as
-//! long as that differs from the store's, so one that reports nothing has the present quota.
+//! The quota is the smallest that any running voter was given. Until a follower has reported its
+//! own to the present leader, it is assumed to have the store's.
 
 use crate::api::Write;
 use crate::error::Limit;
@@ -45,7 +45,7 @@ pub enum QuotaMessage {
     Disk(DiskCapacity),
     /// The leader refuses a learner, whose capacity is below this one of the cluster.
     Refused(u64),
-    /// A follower's own quota in bytes, which is not that of the store.
+    /// A follower's own quota in bytes.
     Quota(Option<u64>),
     /// The leader refuses a learner whose disk cannot hold this many bytes, which the data takes.
     RefusedDisk(u64),
@@ -73,8 +73,15 @@ struct Report {
     bytes: u64,
     /// What the node's disk can hold, and until when that is valid.
     disk: Option<(DiskCapacity, Instant)>,
-    /// The quota that a follower has reported, and until when that is valid.
-    quota: Option<(Option<u64>, Instant)>,
+    quota: Option<QuotaReport>,
+}
+
+/// The quota that a follower has reported to the leader of `term`.
+#[derive(Clone, Copy, Debug)]
+struct QuotaReport {
+    bytes: Option<u64>,
+    term: Term,
+    valid_until: Instant,
 }
 
 impl Report {
@@ -157,8 +164,8 @@ impl Quotas {
     /// Whether puts should wait instead of being refused, because the nodes may still be deleting
     /// their undo history and their dead files. That ends before any of them waits for too long.
     pub(super) fn awaits_space(&self, state: &State) -> bool {
-        let patience = state.config.timing.request_timeout * 2 / 5;
-        self.exhausted_at.is_some_and(|since| state.now - since < patience)
+        let timeout = state.config.timing.request_timeout * 2 / 5;
+        self.exhausted_at.is_some_and(|since| state.now - since < timeout)
     }
 
     /// The message for all members about this node's memory, if one is due. Any of them may become
@@ -170,13 +177,11 @@ impl Quotas {
         self.reports.get(&state.config.id).map(|own| QuotaMessage::Memory(own.bytes))
     }
 
-    /// The messages for the leader that are due: about this node's disk, and about its quota if
-    /// that is not the store's.
+    /// The messages for the leader that are due: about this node's disk, and about its quota.
     pub(super) fn poll_reports(&mut self, state: &State) -> [Option<QuotaMessage>; 2] {
         let disk = self.reports.get(&state.config.id).and_then(Report::last_disk);
-        // A node that is loading does not know the store's quota.
-        let may_differ = state.raft.inspect().is_loading() && !self.reports.is_empty();
-        let quota = (may_differ || self.own_quota != state.store.quota()).then_some(self.own_quota);
+        // Comparing with the store's quota would not do: a node that lags has an outdated one.
+        let quota = (!self.reports.is_empty()).then_some(self.own_quota);
         let reports = [disk.map(QuotaMessage::Disk), quota.map(QuotaMessage::Quota)];
         let term = state.raft.term();
         let now = state.now;
@@ -200,7 +205,9 @@ impl Quotas {
             }
             QuotaMessage::Quota(bytes) => {
                 if let Some(report) = self.reports.get_mut(&from) {
-                    report.quota = Some((bytes, state.now + REPORT_VALIDITY));
+                    let term = state.raft.term();
+                    let valid_until = state.now + REPORT_VALIDITY;
+                    report.quota = Some(QuotaReport { bytes, term, valid_until });
                 }
             }
             QuotaMessage::Memory(bytes) => {
@@ -328,7 +335,9 @@ impl Quotas {
     fn smallest_quota(&self, state: &State) -> Option<u64> {
         let quota_of = |voter| match self.reports.get(&voter).and_then(|report| report.quota) {
             _ if voter == state.config.id => self.own_quota,
-            Some((bytes, until)) if state.now < until => bytes,
+            Some(report) if report.term == state.raft.term() && state.now < report.valid_until => {
+                report.bytes
+            }
             _ => state.store.quota().filter(|_| state.raft.inspect().is_up(voter)),
         };
         state.raft.configuration().all_voters().filter_map(quota_of).min()
