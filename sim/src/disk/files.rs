@@ -189,10 +189,11 @@ impl Files {
         }
     }
 
-    /// Turns the retired segments below `first_kept` into spares.
-    pub(super) fn recycle(&mut self, first_kept: u64) {
-        self.spares
-            .extend(self.retired.extract_if(..first_kept, |_, _| true).map(|(_, file)| file));
+    /// Turns the retired segments below `first_kept` into spares. Like a real node, it deletes
+    /// those that a long record has made longer than `usual_bytes`.
+    pub(super) fn recycle(&mut self, first_kept: u64, usual_bytes: u64) {
+        let unwanted = self.retired.extract_if(..first_kept, |_, _| true).map(|(_, file)| file);
+        self.spares.extend(unwanted.filter(|file| file.len() as u64 <= usual_bytes));
         let excess = self.spares.len().saturating_sub(SPARES_MAX);
         self.spares.drain(..excess);
     }

@@ -24,7 +24,7 @@ impl Disk {
             let first_kept = self.index.retain(*first_live, self.retention, self.segment_bytes);
             let is_lost = was_served && self.index.start() > self.retention.after;
             sometimes.hit_if(is_lost, Point::NeededSegmentEvicted);
-            self.synced.recycle(first_kept);
+            self.synced.recycle(first_kept, self.segment_bytes);
         }
     }
 
