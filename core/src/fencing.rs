@@ -111,7 +111,7 @@ pub enum Verdict {
 
 /// A node with data that competes with this node's cluster, or that this empty node could lose.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Sighting {
+pub struct ForeignNode {
     /// Its ID.
     pub node: NodeId,
     /// The `host:port` at which peers reach it.
@@ -253,7 +253,7 @@ impl Fence {
 
     /// The nodes that an operator must know of: those of a competing cluster or, if this node is
     /// empty, all that have data and expect it to be a member.
-    pub fn sightings(&self, standing: Standing<'_>) -> Vec<Sighting> {
+    pub fn foreign_nodes(&self, standing: Standing<'_>) -> Vec<ForeignNode> {
         let incarnation = standing.committed_incarnation();
         let is_notable = |other: &&Announcement| {
             let are_formed = ![incarnation, other.incarnation].contains(&Incarnation::UNKNOWN);
@@ -263,13 +263,13 @@ impl Fence {
                 || standing.configuration.member_at(&other.address).is_some();
             other.has_data && shares_address && (is_other_cluster || !standing.has_data)
         };
-        let sighting = |other: &Announcement| Sighting {
+        let describe = |other: &Announcement| ForeignNode {
             node: other.node,
             address: other.address.clone(),
             cluster: other.cluster,
             has_leader: other.has_leader,
         };
-        self.heard.values().map(|(other, _)| other).filter(is_notable).map(sighting).collect()
+        self.heard.values().map(|(other, _)| other).filter(is_notable).map(describe).collect()
     }
 
     fn former_addresses(&self) -> &[String] {

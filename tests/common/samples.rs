@@ -12,7 +12,7 @@ use raft_kv_core::api::{
 use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
 use raft_kv_core::error::{AlarmKind, AuthError, ConfChangeError, Error, Limit};
 use raft_kv_core::fair::Flow;
-use raft_kv_core::fencing::{Announcement, Sighting, Succession};
+use raft_kv_core::fencing::{Announcement, ForeignNode, Succession};
 use raft_kv_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
@@ -921,7 +921,7 @@ fn diagnostics() -> Diagnostics {
             fsync: Some(Latency { count: 9, p50_us: 512, p99_us: 2_048 }),
             failovers: vec![Term(4)],
         },
-        sightings: vec![Sighting {
+        foreign_nodes: vec![ForeignNode {
             node: NodeId(4),
             address: "db4:8001".to_owned(),
             cluster: ClusterId(6),

@@ -90,9 +90,9 @@ impl Node {
         Vec::from_iter(fence.begin_round(standing))
     }
 
-    fn sightings(&mut self) -> Vec<String> {
+    fn foreign_nodes(&mut self) -> Vec<String> {
         let (fence, standing) = self.split();
-        fence.sightings(standing).into_iter().map(|sighting| sighting.address).collect()
+        fence.foreign_nodes(standing).into_iter().map(|node| node.address).collect()
     }
 }
 
@@ -122,7 +122,7 @@ fn copy_at_other_addresses_calls_nobody_and_stops_nobody() {
     original.configuration.members.insert(NodeId(7), Member::new(NodeId(7), address(7)));
     original.configuration.learners.insert(NodeId(7), Goal::Vote);
     assert_eq!(original.hear(&drill), Verdict::Continue);
-    assert_eq!(original.sightings(), addresses(&[7]));
+    assert_eq!(original.foreign_nodes(), addresses(&[7]));
 }
 
 #[test]
@@ -194,9 +194,9 @@ fn empty_node_finds_the_survivors_and_forgets_those_that_have_gone() {
     empty.fence.on_linked(&address(4));
     assert_eq!(empty.round(), addresses(&[4]));
     empty.hear(&survivor);
-    assert_eq!(empty.sightings(), addresses(&[4]));
+    assert_eq!(empty.foreign_nodes(), addresses(&[4]));
     (0..CALL_ROUNDS).for_each(|_| drop(empty.round()));
-    assert!(empty.sightings().is_empty() && empty.fence.is_idle());
+    assert!(empty.foreign_nodes().is_empty() && empty.fence.is_idle());
 }
 
 #[test]

@@ -190,7 +190,11 @@ impl Observer {
                 || !self.is_recent(self.commits.at),
             expects_diagnostics: !self.has_only_statuses,
             archive: self.diagnostics.values().find_map(|(it, _)| it.settings.archive.as_deref()),
-            sightings: self.diagnostics.values().flat_map(|(own, _)| &own.sightings).collect(),
+            foreign_nodes: self
+                .diagnostics
+                .values()
+                .flat_map(|(own, _)| &own.foreign_nodes)
+                .collect(),
             with_quarantined_data: (self.diagnostics.iter())
                 .filter_map(|(id, (own, _))| own.has_quarantined_data.then_some(*id))
                 .collect(),

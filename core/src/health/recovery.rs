@@ -3,14 +3,14 @@
 
 use super::state::ClusterState;
 use super::{Finding, Level, list_nodes};
-use crate::fencing::Sighting;
+use crate::fencing::ForeignNode;
 
 /// The finding if a member has met a node of another cluster that competes for its addresses.
 pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
     let members = state.members.iter();
     let with_data = members.filter(|member| member.status.is_some_and(|own| own.last_index.0 > 0));
     let diagnostics = with_data.filter_map(|member| member.diagnostics);
-    let rivals: Vec<&Sighting> = diagnostics.flat_map(|own| &own.sightings).collect();
+    let rivals: Vec<&ForeignNode> = diagnostics.flat_map(|own| &own.foreign_nodes).collect();
     let can_write = rivals.iter().any(|rival| rival.has_leader);
     let level = if can_write { Level::Critical } else { Level::Fail };
     let found = format!("another cluster shares this one's addresses, with {}", name(&rivals)?);
@@ -27,7 +27,7 @@ pub(super) fn competing(level: Level, found: String) -> Finding {
 /// The finding if no node that responds is a member of a cluster.
 pub(super) fn no_cluster(state: &ClusterState) -> Finding {
     let found = "no node that responds is a member of a cluster";
-    if let Some(survivors) = name(&state.sightings) {
+    if let Some(survivors) = name(&state.foreign_nodes) {
         return Level::Critical.because(
             "Other nodes have the data",
             format!("{found}, but the data is still on {survivors}"),
@@ -62,10 +62,10 @@ pub(super) fn salvage_advice(state: &ClusterState) -> Option<String> {
 }
 
 /// `node 4 at db4:8001 and node 5 at db5:8001`. `None` if there are no nodes.
-fn name(sightings: &[&Sighting]) -> Option<String> {
+fn name(foreign_nodes: &[&ForeignNode]) -> Option<String> {
     let describe =
-        |seen: &&Sighting| format!("node {} at {}", seen.node, seen.address.escape_debug());
-    let mut names: Vec<String> = sightings.iter().map(describe).collect();
+        |seen: &&ForeignNode| format!("node {} at {}", seen.node, seen.address.escape_debug());
+    let mut names: Vec<String> = foreign_nodes.iter().map(describe).collect();
     names.sort();
     names.dedup();
     (!names.is_empty()).then(|| names.join(" and "))

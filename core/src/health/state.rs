@@ -1,6 +1,6 @@
 //! The present state of a cluster, as plain data.
 
-use crate::fencing::Sighting;
+use crate::fencing::ForeignNode;
 use crate::id::NodeId;
 use crate::raft::NotReady;
 use crate::request::Status;
@@ -33,8 +33,8 @@ pub struct ClusterState<'a> {
     pub(super) expects_diagnostics: bool,
     /// The URL of the archive, if any node knows one. That node need not be a member.
     pub(super) archive: Option<&'a str>,
-    /// The [sightings](Diagnostics::sightings) of all nodes, members or not.
-    pub(super) sightings: Vec<&'a Sighting>,
+    /// The [foreign nodes](Diagnostics::foreign_nodes) of all nodes, members or not.
+    pub(super) foreign_nodes: Vec<&'a ForeignNode>,
     /// The nodes that have [quarantined data](Diagnostics::has_quarantined_data), members or not.
     pub(super) with_quarantined_data: Vec<NodeId>,
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::api::{BackupRecord, Backups};
-use crate::fencing::Sighting;
+use crate::fencing::ForeignNode;
 use crate::id::{ClusterId, Incarnation, Index, Term};
 use crate::raft::{Configuration, DiskHealth, Member, NotReady, RoleName};
 use crate::request::{FollowerStatus, Status, StoreStatus};
@@ -278,8 +278,8 @@ fn leader_that_is_slow_for_all_followers_is_named_with_one_remedy() {
     assert_eq!(["transfer", "--election-timeout"].map(|it| detail.matches(it).count()), [1, 1]);
 }
 
-fn sighting_of_node_4() -> Sighting {
-    Sighting {
+fn foreign_node_4() -> ForeignNode {
+    ForeignNode {
         node: NodeId(4),
         address: "db4:1".to_owned(),
         cluster: ClusterId(1),
@@ -290,7 +290,7 @@ fn sighting_of_node_4() -> Sighting {
 #[test]
 fn second_cluster_is_reported_first() {
     let mut nodes = cluster(3);
-    nodes[1].diagnostics.as_mut().unwrap().sightings.push(sighting_of_node_4());
+    nodes[1].diagnostics.as_mut().unwrap().foreign_nodes.push(foreign_node_4());
     let (health, _) = judge(&nodes);
     assert_eq!(health.title, "Two clusters");
     assert_eq!(health.checks[0].0, "clusters");
@@ -308,7 +308,7 @@ fn empty_nodes_name_other_copies_of_the_data_before_a_restore() {
         change(nodes[0].diagnostics.as_mut().unwrap());
         judge(&nodes).0.checks[0].1.sentence()
     };
-    let survivor = advice(|diagnostics| diagnostics.sightings.push(sighting_of_node_4()));
+    let survivor = advice(|diagnostics| diagnostics.foreign_nodes.push(foreign_node_4()));
     assert!(survivor.contains("node 4 at db4:1") && !survivor.contains("raft-cli restore"));
     let corrupt = advice(|diagnostics| diagnostics.has_quarantined_data = true);
     assert!(corrupt.find("--salvage").unwrap() < corrupt.find("raft-cli restore").unwrap());

@@ -1,7 +1,7 @@
 //! What a node tells about its own setup, and the file that `raft-cli bundle` writes. Neither
 //! contains keys, values, user names or secrets.
 
-use crate::fencing::Sighting;
+use crate::fencing::ForeignNode;
 use crate::id::NodeId;
 use crate::request::Status;
 use crate::telemetry::node_history::{NodeHistory, Recent};
@@ -91,7 +91,7 @@ pub struct Diagnostics {
     /// The nodes of a competing cluster that it has met in the last seconds. An empty node lists
     /// all nodes that have data and expect it to be a member.
     #[serde(default)]
-    pub sightings: Vec<Sighting>,
+    pub foreign_nodes: Vec<ForeignNode>,
     /// Whether its data directory has `corrupt-*` files with a log or a snapshot.
     #[serde(default)]
     pub has_quarantined_data: bool,

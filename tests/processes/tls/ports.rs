@@ -63,8 +63,8 @@ fn each_port_serves_only_its_own_traffic() {
     assert_response(&get(&peer, Some(&as_member), "/v1/kv/a"), 403, "only peers");
     assert_response(&get(&peer, Some(&as_member), "/raft/stream/message/1"), 404, "not found");
     assert_response(&get(&metrics, None, "/v1/kv/a"), 403, "only metrics");
-    let stranger = presenting(&cluster, Some(&named(&authority(&cluster), "worker", 2)));
-    let welcomed = [&as_member, &stranger, &as_root(&cluster)].map(|tls| is_welcome(&peer, tls));
+    let non_member = presenting(&cluster, Some(&named(&authority(&cluster), "worker", 2)));
+    let welcomed = [&as_member, &non_member, &as_root(&cluster)].map(|tls| is_welcome(&peer, tls));
     assert_eq!(welcomed, [true, false, false]);
     let options: ConnectOptions = Some(presenting(&cluster, Some(&member))).into();
     let diagnostics =

@@ -241,9 +241,9 @@ impl Repairs {
         };
         let members = &state.raft.configuration().members;
         unanswered.retain(|node, _| members.contains_key(node));
-        let patience = state.config.timing.election_timeout_max;
+        let timeout = state.config.timing.election_timeout_max;
         let is_awaited = |node: &NodeId| {
-            unanswered.get(node).is_some_and(|sent| state.now - sent.first_sent_at < patience)
+            unanswered.get(node).is_some_and(|sent| state.now - sent.first_sent_at < timeout)
         };
         let recipients = loop {
             if !search.batch.is_empty() {

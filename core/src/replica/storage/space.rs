@@ -263,9 +263,9 @@ impl Space {
     /// The disk that has no space left, if there is one. A moment until files are deleted does not
     /// count.
     pub(super) fn full_disk(&self, state: &State, has_no_room: bool) -> Option<FullDisk> {
-        let patience = state.config.timing.request_timeout / 5;
+        let timeout = state.config.timing.request_timeout / 5;
         let is_exhausted = self.is_outvoted()
-            || self.exhaustion.is_some_and(|exhaustion| state.now - exhaustion.since >= patience);
+            || self.exhaustion.is_some_and(|exhaustion| state.now - exhaustion.since >= timeout);
         if has_no_room || is_exhausted || (self.is_log_full && !self.has_log_disk()) {
             Some(FullDisk::Data)
         } else {

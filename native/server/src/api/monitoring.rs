@@ -129,7 +129,7 @@ fn diagnostics(api: &Api) -> Diagnostics {
         requests: Outcome::ALL.into_iter().map(count).sum(),
         failed_requests: count(Outcome::Failed),
         recent: history.recent(now),
-        sightings: api.transport.fencing.sightings(),
+        foreign_nodes: api.transport.fencing.foreign_nodes(),
         // Once a leader has made contact, the files are no longer the last copy.
         has_quarantined_data: api.settings.has_quarantined_data && api.view.known_commit().0 == 0,
     }

@@ -11,7 +11,7 @@ use futures_util::SinkExt as _;
 use futures_util::future::join_all;
 use raft_kv_core::api::Caller;
 use raft_kv_core::fencing::{
-    Announcement, Fence, ROUND_INTERVAL, Sighting, Standing, Succession, Verdict,
+    Announcement, Fence, ForeignNode, ROUND_INTERVAL, Standing, Succession, Verdict,
 };
 use raft_kv_core::id::Index;
 use raft_kv_core::request::{Reply, Request, Status};
@@ -34,7 +34,7 @@ pub(crate) struct Fencing {
     fence: Mutex<Fence>,
     /// Notified when the fence may no longer be idle.
     reported: Notify,
-    sightings: watch::Sender<Vec<Sighting>>,
+    foreign_nodes: watch::Sender<Vec<ForeignNode>>,
     /// The succession that the node must store, once it has learned one.
     pub(crate) learned: watch::Sender<Option<Succession>>,
     /// Set if the node must stop, to the announcement that says so.
@@ -54,7 +54,7 @@ impl Fencing {
         Self {
             fence: Mutex::new(fence),
             reported: Notify::new(),
-            sightings: watch::Sender::default(),
+            foreign_nodes: watch::Sender::default(),
             learned: watch::Sender::default(),
             replaced_by: SetOnce::new(),
         }
@@ -70,9 +70,9 @@ impl Fencing {
         self.reported.notify_one();
     }
 
-    /// See [`Fence::sightings`].
-    pub(crate) fn sightings(&self) -> Vec<Sighting> {
-        self.sightings.borrow().clone()
+    /// See [`Fence::foreign_nodes`].
+    pub(crate) fn foreign_nodes(&self) -> Vec<ForeignNode> {
+        self.foreign_nodes.borrow().clone()
     }
 
     /// See [`Fence::contacts`].
@@ -92,7 +92,7 @@ impl Fencing {
             Verdict::Remember(succession) => _ = self.learned.send_replace(Some(succession)),
             Verdict::Stop => _ = self.replaced_by.set(other),
         }
-        self.sightings.send_replace(fence.sightings(standing(status)));
+        self.foreign_nodes.send_replace(fence.foreign_nodes(standing(status)));
         self.reported.notify_one();
     }
 }
@@ -122,8 +122,8 @@ pub(crate) async fn run_rounds(transport: Arc<Transport>) {
         }
         if let Some(status) = own_status(&transport).await {
             let addresses = fencing.lock().begin_round(standing(&status));
-            let sightings = fencing.lock().sightings(standing(&status));
-            fencing.sightings.send_replace(sightings);
+            let foreign_nodes = fencing.lock().foreign_nodes(standing(&status));
+            fencing.foreign_nodes.send_replace(foreign_nodes);
             let own = fencing.announcement(&status);
             join_all(addresses.iter().map(|address| call(&transport, address, &own))).await;
         }

@@ -19,10 +19,10 @@ struct Limit {
 }
 
 /// The limit on a wait that ends well after all.
-const PATIENCE: Limit = Limit { rounds: 6, milliseconds: 1_000.0, rounds_without_clock: 40 };
+const WAIT_LIMIT: Limit = Limit { rounds: 6, milliseconds: 1_000.0, rounds_without_clock: 40 };
 
 /// The limit on a wait that is still open when the trace ends, unless the test has passed.
-const PATIENCE_AT_END: Limit = Limit { rounds: 4, milliseconds: 300.0, rounds_without_clock: 4 };
+const WAIT_LIMIT_AT_END: Limit = Limit { rounds: 4, milliseconds: 300.0, rounds_without_clock: 4 };
 
 /// The open waits for one kind of debt, by the node that owes it and the peer of the rounds.
 #[derive(Default)]
@@ -64,11 +64,11 @@ impl Waits {
         }
         wait.rounds += 1;
         wait.latest_step = moment.step;
-        if wait.rounds == PATIENCE_AT_END.rounds {
+        if wait.rounds == WAIT_LIMIT_AT_END.rounds {
             wait.observation = Some(describe(wait.first_step));
         }
         if wait.reported_at.is_none() {
-            wait.report_if_over(&PATIENCE, findings);
+            wait.report_if_over(&WAIT_LIMIT, findings);
         }
     }
 
@@ -99,7 +99,7 @@ impl Waits {
             if wait.reported_at.is_none_or(|step| {
                 !findings.is_in_stall(step) && findings.is_in_stall(wait.latest_step)
             }) {
-                wait.report_if_over(&PATIENCE_AT_END, findings);
+                wait.report_if_over(&WAIT_LIMIT_AT_END, findings);
             }
         }
     }

@@ -6,8 +6,9 @@
 //! give up what the file has. Any other read is repeated. To the core it is then a read that hangs,
 //! and the node leaves its clients to the others.
 //!
-//! If a read still fails after [`PATIENCE`], the node stops, as after a failed write. The reading
-//! thread then unwinds, because whatever it returned would be taken for the content of the file.
+//! If a read still fails after [`RETRY_TIMEOUT`], the node stops, as after a failed write. The
+//! reading thread then unwinds, because whatever it returned would be taken for the content of the
+//! file.
 
 use crate::error::NodeError;
 use crate::fatal::Fatal;
@@ -24,10 +25,10 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 /// For how long a read is repeated. That is Linux's default timeout for a command to a disk.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// For how long a command that reads the files of a stopped node repeats a read.
-const OFFLINE_PATIENCE: Duration = Duration::from_secs(3);
+const OFFLINE_RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause between two attempts doubles within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -37,7 +38,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Reads {
     fatal: Fatal,
-    patience: Duration,
+    retry_timeout: Duration,
     in_progress: Mutex<InProgress>,
     /// The lowest number in `in_progress` or else 0, for which the driver need not wait.
     oldest: AtomicU64,
@@ -79,7 +80,7 @@ pub(in crate::storage) fn repeat_offline<T>(
     let mut pause = PAUSE_MIN;
     loop {
         match read() {
-            Err(error) if !is_missing(&error) && started_at.elapsed() >= OFFLINE_PATIENCE => {
+            Err(error) if !is_missing(&error) && started_at.elapsed() >= OFFLINE_RETRY_TIMEOUT => {
                 warn!(
                     "cannot read {}: {error}; that part counts as lost below, although it may be \
                      intact, so check the device and the permissions, and run this again",
@@ -117,7 +118,7 @@ impl Reads {
     pub(in crate::storage) fn new(fatal: Fatal) -> Self {
         Self {
             fatal,
-            patience: PATIENCE,
+            retry_timeout: RETRY_TIMEOUT,
             in_progress: Mutex::default(),
             oldest: AtomicU64::new(0),
             warnings: Throttle::new(),
@@ -144,12 +145,12 @@ impl Reads {
                 Err(error) if !is_missing(&error) => error,
                 result => return result,
             };
-            if first_failed_at.get_or_insert_with(Instant::now).elapsed() >= self.patience {
+            if first_failed_at.get_or_insert_with(Instant::now).elapsed() >= self.retry_timeout {
                 self.fatal.set(NodeError::other(format!(
                     "cannot read {} for {} s: {error}; nothing has been deleted, so check the \
                      device and the permissions, and start the node again",
                     path.display(),
-                    self.patience.as_secs()
+                    self.retry_timeout.as_secs()
                 )));
             }
             if self.fatal.check().is_err() {
@@ -242,7 +243,7 @@ mod tests {
 
     #[test]
     fn read_that_keeps_failing_stops_the_node_and_never_returns() {
-        let reads = Reads { patience: Duration::ZERO, ..Reads::new(Fatal::default()) };
+        let reads = Reads { retry_timeout: Duration::ZERO, ..Reads::new(Fatal::default()) };
         let read = || reads.repeat(Path::new("file"), || Err::<(), _>(device_error()));
         assert!(catch_unwind(AssertUnwindSafe(read)).is_err());
         let message = reads.fatal.check().unwrap_err().to_string();

@@ -62,7 +62,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(500);
 const SLOW_SYNC_PAUSE: Duration = Duration::from_millis(25);
 
 /// For how long a leader's snapshot waits for space. The leader's state may have shrunk meanwhile.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(15);
+const SNAPSHOT_SPACE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The size of a page in the page cache on most machines.
 const PAGE_BYTES: u64 = 4 << 10;
@@ -504,7 +504,7 @@ impl Writer {
             match operation(self) {
                 Err(failure) if failure.is_full() => {
                     let waited = full_since.get_or_insert_with(Instant::now).elapsed();
-                    if self.incoming.is_some() && waited >= SNAPSHOT_PATIENCE {
+                    if self.incoming.is_some() && waited >= SNAPSHOT_SPACE_TIMEOUT {
                         let _ = self.snapshot_lacks_space.set(());
                     }
                     self.publish(None, true);

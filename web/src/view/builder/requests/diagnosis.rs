@@ -207,7 +207,7 @@ impl Context<'_> {
                 ),
             )
         } else if is_leader {
-            let from_stranger = || {
+            let from_non_member = || {
                 let reason = format!(
                     "Leader {id} has removed node {contact}, and ignores the writes that it \
                      forwards. The client times out in {} s, and retries.",
@@ -216,7 +216,7 @@ impl Context<'_> {
                 let is_removed = !raft.configuration().members.contains_key(&contact);
                 is_removed.then(|| Diagnosis::stalled(format!("Node {contact} is removed"), reason))
             };
-            self.replication(raft).or_else(|| self.congestion(raft)).or_else(from_stranger)
+            self.replication(raft).or_else(|| self.congestion(raft)).or_else(from_non_member)
         } else if id != contact {
             let reason = format!(
                 "Node {contact} forwarded the write to node {id}, which is no longer the leader. \
