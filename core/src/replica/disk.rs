@@ -131,6 +131,7 @@ impl Replica {
     /// Counts a failed read, and starts to repair its file.
     pub(super) fn on_corruption(&mut self, file: CorruptFile) {
         self.storage.count_failed_read(file);
+        self.storage.repairs.on_failed_read(file);
         self.state.store.values_mut().mark_corrupt(file);
     }
 

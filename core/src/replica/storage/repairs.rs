@@ -22,7 +22,8 @@ use crate::time::Instant;
 use crate::values::{CorruptFile, Handle};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The pause before a file is searched again doubles with each search in vain, this many times.
+/// The pause before a file is searched again doubles with each search in vain, this many times,
+/// unless reads keep failing.
 const DOUBLINGS_MAX: u32 = 4;
 
 /// The first pause is an election timeout, and this many times what it takes to visit all keys.
@@ -150,16 +151,13 @@ impl Repairs {
         self.must_resync
     }
 
-    /// Stops applying until the next search has ended, and makes that begin soon.
+    /// Stops applying until the next search has ended.
     pub(in crate::replica) fn block_apply(&mut self, state: &State, corrupt: CorruptFile) {
         let has_failed_before = matches!(
             self.next_entry,
             NextEntry::Retried { applied } if applied == state.applied.index
         );
         self.next_entry = NextEntry::Blocked { file: corrupt.file, has_failed_before };
-        if let Some(pause) = self.pauses.get_mut(&corrupt.file) {
-            pause.doublings = 0;
-        }
     }
 }
 
@@ -172,6 +170,13 @@ impl Repairs {
         self.unanswered.clear();
         if let Stage::Searching(_) = self.stage {
             self.stage = Stage::Idle;
+        }
+    }
+
+    /// Makes the next search of a file begin soon, because a read has needed one of its values.
+    pub(in crate::replica) fn on_failed_read(&mut self, corrupt: CorruptFile) {
+        if let Some(pause) = self.pauses.get_mut(&corrupt.file) {
+            pause.doublings = 0;
         }
     }
 
