@@ -229,10 +229,8 @@ impl Disk {
     }
 
     /// Moves the values of a state that the node is loading into files, if they are many.
-    pub(crate) fn spill(&mut self, loaded: &mut Snapshot, sometimes: &mut Sometimes) {
-        let before = loaded.store.values().dirty_bytes();
+    pub(crate) fn spill(&mut self, loaded: &mut Snapshot) {
         loaded.store.values_mut().spill(&mut self.synced.values).expect("the disk has space");
-        sometimes.hit_if(loaded.store.values().dirty_bytes() < before, Point::ValuesSpilled);
     }
 
     /// Takes the local snapshot that has become durable since the last call, if any.
@@ -438,6 +436,7 @@ impl Disk {
                 op => self.synced.execute(op),
             }
         }
+        sometimes.hit_if(self.synced.has_spilled, Point::ValuesSpilled);
         self.wal.as_mut().expect("only a running node syncs").on_synced();
     }
 

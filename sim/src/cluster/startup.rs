@@ -255,7 +255,7 @@ impl Sim {
     /// Gives a node its snapshot, at once or after a random delay.
     pub(super) fn begin_load(&mut self, index: usize, mut snapshot: Snapshot) {
         let (node, load_max) = (&mut self.nodes[index], self.options.load_max);
-        node.disk.spill(&mut snapshot, &mut self.coverage.sometimes);
+        node.disk.spill(&mut snapshot);
         self.coverage.sometimes.hit_if(node.loading.is_some(), Point::LoadedObsoleteSnapshot);
         self.queue.cancel(node.loaded.take());
         // An earlier load may finish just before it is cancelled.

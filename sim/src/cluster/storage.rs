@@ -29,6 +29,9 @@ impl Sim {
             let configuration = replica.raft().configuration();
             let lift = |id| Input::Capacity(id, configuration.incarnation_of(id), u64::MAX);
             inputs.extend(self.nodes.iter().map(|peer| lift(peer.id)));
+            // Without a stated capacity, the latest measurement counts, so that must be current.
+            let space = node.volumes.as_ref().map(|volumes| volumes.space());
+            inputs.extend(space.map(|space| StorageInput::Space(space).into()));
             let stated = node.volumes.is_none().then_some(DiskCapacity::of(LIFTED_BYTES));
             inputs.push(StorageInput::Capacity(stated).into());
             inputs.push(Input::Quota(None));

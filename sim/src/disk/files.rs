@@ -32,6 +32,8 @@ pub(super) struct Files {
     pub(super) values: ValueFiles,
     /// The running node's latest checkpoint, until the node is told of it.
     pub(super) unreported: Option<Checkpoint>,
+    /// Whether a received snapshot has had so many values that some were written before its end.
+    pub(super) has_spilled: bool,
     /// Whether the faults have ended, so that no checkpoint is short of space.
     pub(super) always_has_room: bool,
     /// If the disk's space is counted, what was free when the current checkpoint was prepared.
@@ -144,10 +146,12 @@ impl Files {
             Op::StoreReceived(last) => {
                 let mut receiver = Receiver::new(self.value_limits);
                 let mut bytes = Vec::new();
+                let bytes_before = self.values.bytes();
                 for chunk in std::mem::take(&mut self.received) {
                     bytes.extend(receiver.push(&chunk));
                     receiver.spill(&mut self.values).expect("the disk has space");
                 }
+                self.has_spilled |= self.values.bytes() > bytes_before;
                 let (end, files) = receiver.finish(&mut self.values).expect("the disk has space");
                 bytes.extend(end);
                 self.values.on_stored(&files);
