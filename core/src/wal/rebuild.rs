@@ -79,7 +79,11 @@ impl Rebuild {
         undo: Option<UndoSettings>,
     ) -> Self {
         checkpoint.store.keep_undo(undo.map(|undo| undo.retention));
-        Self { replay: Replay::new(salt), state: checkpoint, last, undo, is_admitted: false }
+        let replay = Replay::new(salt);
+        let mut rebuild = Self { replay, state: checkpoint, last, undo, is_admitted: false };
+        // The checkpoint may be from before the undo history was turned off (seed 128005682).
+        rebuild.restrict_undo();
+        rebuild
     }
 
     /// Applies what the next segment commits.
@@ -93,6 +97,7 @@ impl Rebuild {
             if index == self.state.meta.last.index.next() && index <= self.last {
                 let command = command_of(&entry)?;
                 self.state.advance(&entry, command.as_ref()).map_err(ReplayError::Value)?;
+                self.restrict_undo();
                 let pinned = self.pinned_revision();
                 self.state.collect_garbage(pinned);
             }
@@ -106,18 +111,22 @@ impl Rebuild {
         &mut self.state.store
     }
 
+    /// Gives up the undo history that the node must not keep at the present entry.
+    fn restrict_undo(&mut self) {
+        let Some(UndoSettings { since, incarnation, .. }) = self.undo else { return };
+        let Snapshot { meta, store } = &mut self.state;
+        let mut members = meta.configuration.members.values();
+        self.is_admitted |= members.any(|member| member.incarnation == incarnation);
+        store.restrict_undo(since, meta.last.index, self.is_admitted);
+    }
+
     /// Returns the oldest revision that must stay in memory.
     ///
     /// The compacted changes that the journal lacks fitted into the backlog before the restart. But
     /// the log may reach further than the node had applied it, so they get more room now, while the
     /// clients need none.
-    fn pinned_revision(&mut self) -> Revision {
-        let Snapshot { meta, store } = &mut self.state;
-        if let Some(UndoSettings { since, incarnation, .. }) = self.undo {
-            let mut members = meta.configuration.members.values();
-            self.is_admitted |= members.any(|member| member.incarnation == incarnation);
-            store.restrict_undo(since, meta.last.index, self.is_admitted);
-        }
+    fn pinned_revision(&self) -> Revision {
+        let store = &self.state.store;
         let backlog_bytes_min = store.memory_limit().unwrap_or(0) / BACKLOG_DIVISOR;
         let default = Limits::default();
         let limits = Limits {
@@ -140,5 +149,33 @@ impl Rebuild {
         } else {
             Err(ReplayError::Gap { index: reached.next() })
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{Condition, Write};
+    use crate::id::Incarnation;
+    use crate::time::ClusterTime;
+    use std::time::Duration;
+
+    #[test]
+    fn checkpoint_from_before_undo_was_turned_on_again_revives_no_history() {
+        let retention = Duration::from_secs(3_600);
+        let mut checkpoint = Snapshot::default();
+        checkpoint.store.keep_undo(Some(retention));
+        let put = Write::set("key".into(), "secret".into(), Condition::Any);
+        for write in [put.clone(), put, Write::Compact { revision: Revision(3) }] {
+            let index = checkpoint.meta.last.index.next();
+            checkpoint.meta.last.index = index;
+            checkpoint.store.apply(index, ClusterTime(0), &Command::new(None, write)).1.unwrap();
+        }
+        assert_eq!(checkpoint.store.oldest().0, Revision(1));
+
+        let since = checkpoint.meta.last.index;
+        let undo = UndoSettings { retention, bytes_max: None, since, incarnation: Incarnation(1) };
+        let mut rebuild = Rebuild::new(0, checkpoint, since.next(), Some(undo));
+        assert_eq!(rebuild.store_mut().oldest().0, Revision(3));
     }
 }
