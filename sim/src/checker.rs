@@ -317,6 +317,10 @@ impl Checker {
         if view.has_leader {
             self.leases.on_leader_known(view.term, self.chains.now);
         }
+        // A node that obeys TimeoutNow has known its leader until this step (seed 128005906).
+        if effects.events.iter().any(|event| matches!(event, Event::TimeoutNowReceived { .. })) {
+            self.leases.on_leader_known(Term(view.term.0 - 1), self.chains.now);
+        }
         self.leases.on_step(view, applied, &effects.events);
         if view.followers.is_some() {
             let before = membership::configuration_at(last, &self.chains, &self.initial_config);
