@@ -56,6 +56,10 @@ const UNDO_DIVISOR: u64 = 10;
 /// It leaves this fraction free. The kubelet evicts pods below 15 %.
 const UNDO_FREE_DIVISOR: u64 = 5;
 
+/// Unless the disk is short, it may take this fraction in any case, up to the size of a segment.
+/// That is too little to cause an eviction, and lets undo work on a laptop that is nearly full.
+const UNDO_LEAST_DIVISOR: u64 = 4_096;
+
 const RETIRED_DIVISOR: u64 = 8;
 
 /// Retired segments are worth keeping up to this many times the size of the store, and at least
@@ -203,6 +207,10 @@ impl Space {
         let deleting_bytes = space.store_bytes.saturating_sub(state.store.file_bytes());
         let room_bytes = self.spare_bytes(&space).saturating_add(deleting_bytes + undo_bytes);
         self.undo_room = room_bytes.saturating_sub(space.data.total_bytes / UNDO_FREE_DIVISOR);
+        if !self.is_short() {
+            let least_bytes = space.segment_bytes.min(space.data.total_bytes / UNDO_LEAST_DIVISOR);
+            self.undo_room = self.undo_room.max(least_bytes.min(room_bytes / SHORT_DIVISOR));
+        }
     }
 
     /// Gives the reserve at least `bytes`. It keeps its size while that is not far off.

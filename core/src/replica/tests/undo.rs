@@ -161,10 +161,11 @@ fn history_takes_a_tenth_of_the_disk_and_nothing_of_a_full_one() {
 }
 
 #[test]
-fn history_leaves_a_fifth_of_the_disk_free() {
-    for (free_percent, oldest) in [(21, 1), (19, 4)] {
+fn history_beyond_the_size_of_a_segment_leaves_a_fifth_of_the_disk_free() {
+    for (free_percent, segment_bytes, oldest) in [(21, 16, 1), (19, 16, 4), (19, 1 << 20, 1)] {
         let (mut node, _) = node_with_history();
-        node.step(StorageInput::Space(measured(100 << 30, free_percent << 30)));
+        let space = DiskSpace { segment_bytes, ..measured(100 << 30, free_percent << 30) };
+        node.step(StorageInput::Space(space));
         assert_eq!(node.oldest(), oldest);
     }
 }
