@@ -39,7 +39,7 @@ use crate::storage::transfer::{import, upload};
 use crate::transport::announce;
 use crate::view::ReplicaView;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
-use capacity::DiskMeter;
+use capacity::DiskMonitor;
 use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use futures_util::future::OptionFuture;
@@ -273,7 +273,7 @@ async fn run_incarnation(
     let corruption = driver.corruption.clone();
     let replay_corruption = driver.replay_corruption.clone();
     driver.start_undo(state.as_mut())?;
-    let meter = DiskMeter { path: files, old_entries };
+    let meter = DiskMonitor { path: files, old_entries };
     tokio::spawn(meter.run(metrics.clone(), inbox.reports()));
     tokio::spawn(capacity::follow_memory(settings.clone(), transport.clone()));
     driver.load(state);

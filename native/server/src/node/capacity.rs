@@ -8,7 +8,7 @@ use crate::settings::Settings;
 use crate::storage::files::layout;
 use crate::storage::log::old_entries::OldEntries;
 use crate::storage::reports::Reports;
-use crate::storage::system::limits::{measure_disks, memory_bytes};
+use crate::storage::system::limits::{DiskMeter, measure_disks, memory_bytes};
 use crate::transport::Transport;
 use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
 use std::path::PathBuf;
@@ -61,22 +61,27 @@ impl Own {
 }
 
 /// What it takes to measure the disks of a running node.
-pub(super) struct DiskMeter {
+pub(super) struct DiskMonitor {
     /// The directory with the node's files.
     pub(super) path: PathBuf,
     pub(super) old_entries: Arc<OldEntries>,
 }
 
-impl DiskMeter {
+impl DiskMonitor {
     /// Measures the disks forever, and reports each measurement. Another thread measures, because a
     /// hung disk must not stop the driver.
     pub(super) async fn run(self, metrics: Arc<Metrics>, reports: Reports) {
-        let meter = Arc::new(self);
+        let monitor = Arc::new(self);
+        let mut meter = DiskMeter::default();
         loop {
-            let meter = meter.clone();
-            let measure = move || measure_disks(&meter.path, meter.old_entries.retired_bytes());
+            let monitor = monitor.clone();
+            let measure = move || {
+                let space = meter.measure(&monitor.path, monitor.old_entries.retired_bytes());
+                (meter, space)
+            };
             let started_at = Instant::now();
-            let space = spawn_blocking(measure).await.ok().flatten();
+            let space;
+            (meter, space) = spawn_blocking(measure).await.unwrap_or_default();
             let volumes =
                 space.into_iter().flat_map(|space| space.log.into_iter().chain([space.data]));
             metrics.disk_free_bytes.send_replace(volumes.map(|volume| volume.free_bytes).min());

@@ -32,6 +32,7 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
 use tracing::warn;
 
 /// Files and directories are for their owner alone, because they hold all keys and values.
@@ -101,10 +102,17 @@ impl DataDir {
     /// Fails if the path no longer leads to the locked directory. Whatever is there now is not the
     /// node's, and must not be changed.
     pub(in crate::storage) fn check_in_place(&self) -> io::Result<()> {
-        self.log.iter().try_for_each(|log| log.check_in_place())?;
+        self.last_change().map(drop)
+    }
+
+    /// Like [`DataDir::check_in_place`], and returns when a file last got or lost a name here.
+    pub(in crate::storage) fn last_change(&self) -> io::Result<SystemTime> {
+        let log_change = self.log.as_ref().map(|log| log.last_change()).transpose()?;
         let now = fs::metadata(&self.path)?;
-        let is_same = (now.dev(), now.ino()) == self.inode;
-        if is_same { Ok(()) } else { Err(io::Error::other("the directory was replaced")) }
+        if (now.dev(), now.ino()) != self.inode {
+            return Err(io::Error::other("the directory was replaced"));
+        }
+        Ok(now.modified()?.max(log_change.unwrap_or(SystemTime::UNIX_EPOCH)))
     }
 
     /// Makes the node's files private, in case they were copied here with a wider mode. The mode of

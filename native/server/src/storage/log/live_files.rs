@@ -1,7 +1,8 @@
 //! Detects that files which recovery needs were removed or replaced while the node runs.
 //!
 //! Writes and fsyncs succeed on an open file that has lost its name, but a restart would not find
-//! the data. The writer therefore checks the names before it reports a write as durable.
+//! the data. The writer therefore checks the names before it reports a write as durable. That
+//! usually takes one `stat`, because no name has changed if the directory has not.
 
 use crate::descriptors;
 use crate::storage::files::datadir::DataDir;
@@ -11,13 +12,23 @@ use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
 
 /// How many bytes identify a record: its length, checksum and position.
 const FINGERPRINT_BYTES: usize = 16;
 
+/// Two changes to a directory within this time can get the same timestamp.
+const TIMESTAMP_TICK: Duration = Duration::from_millis(20);
+
+/// How often each file is checked in any case. That finds one that has been truncated, and any
+/// change on a file system with coarser timestamps.
+const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The identity file, the snapshot and the segments that are not retired.
 pub(super) struct LiveFiles {
     files: Vec<LiveFile>,
+    /// The directory's timestamp when each file was last found in place, and when that was.
+    checked: Option<(SystemTime, Instant)>,
 }
 
 struct LiveFile {
@@ -46,7 +57,7 @@ impl Fingerprint {
 impl LiveFiles {
     /// Tracks the files of a directory that has just been recovered.
     pub(super) fn new(dir: &DataDir) -> io::Result<Self> {
-        let mut live = Self { files: Vec::new() };
+        let mut live = Self { files: Vec::new(), checked: None };
         for (name, path) in own_files(dir.path())? {
             if matches!(name, Name::Identity | Name::Segment(_) | Name::Snapshot(_)) {
                 live.track(name, path)?;
@@ -72,30 +83,38 @@ impl LiveFiles {
         });
     }
 
-    /// Returns the first path that no longer leads to the node's data. Costs one `stat` per file,
-    /// and a read of `record` from the page cache.
+    /// Returns the first path that no longer leads to the node's data, which includes `record`.
     pub(super) fn find_lost<'a>(
-        &'a self,
+        &'a mut self,
         dir: &'a DataDir,
         record: Option<Fingerprint>,
     ) -> Option<&'a Path> {
-        if dir.check_in_place().is_err() {
-            return Some(dir.log_path());
+        let Ok(changed_at) = dir.last_change() else { return Some(dir.log_path()) };
+        let is_unchanged = record.is_some()
+            && self.checked.is_some_and(|(known_change, checked_at)| {
+                known_change == changed_at && checked_at.elapsed() < FULL_CHECK_INTERVAL
+            });
+        if !is_unchanged {
+            let is_settled = changed_at.elapsed().is_ok_and(|age| age >= TIMESTAMP_TICK);
+            self.checked = is_settled.then(|| (changed_at, Instant::now()));
         }
-        self.files.iter().find(|live| !live.is_intact(record)).map(|live| &*live.path)
+        let is_intact = |live: &LiveFile| (is_unchanged || live.is_in_place()) && live.has(record);
+        self.files.iter().find(|live| !is_intact(live)).map(|live| &*live.path)
     }
 }
 
 impl LiveFile {
-    fn is_intact(&self, record: Option<Fingerprint>) -> bool {
+    fn is_in_place(&self) -> bool {
         let key = |metadata: &Metadata| (metadata.dev(), metadata.ino(), metadata.len());
-        let is_in_place =
-            fs::metadata(&self.path).is_ok_and(|now| key(&now) == key(&self.metadata));
+        fs::metadata(&self.path).is_ok_and(|now| key(&now) == key(&self.metadata))
+    }
+
+    /// Whether the file has `record`, if that belongs in it. Reads from the page cache.
+    fn has(&self, record: Option<Fingerprint>) -> bool {
         let record = record.filter(|record| self.name == Name::Segment(record.segment));
-        is_in_place
-            && record.is_none_or(|record| {
-                let mut bytes = [0; FINGERPRINT_BYTES];
-                self.file.read_exact_at(&mut bytes, record.offset).is_ok() && bytes == record.bytes
-            })
+        record.is_none_or(|record| {
+            let mut bytes = [0; FINGERPRINT_BYTES];
+            self.file.read_exact_at(&mut bytes, record.offset).is_ok() && bytes == record.bytes
+        })
     }
 }

@@ -314,7 +314,7 @@ impl Writer {
     }
 
     /// Fails if a restart would not find what the node has written.
-    fn check_files(&self) -> Result<(), NodeError> {
+    fn check_files(&mut self) -> Result<(), NodeError> {
         let Some(path) = self.live_files.find_lost(&self.dir, self.last_synced) else {
             return Ok(());
         };
