@@ -9,6 +9,7 @@
 //! | `lock`, `election` | Two services that share a `queue` of keys |
 //! | `alarms` | The alarms that `maintenance` and `health` report |
 //! | `gateway`, `json` | JSON over HTTP, under `/v3` |
+//! | `direct` | A shorter way to `kv`, for its most frequent calls |
 //! | `backend` | The services' access to the node |
 //! | `measure`, `framing`, `items` | Measuring requests, and encoding large responses |
 //! | `convert`, `errors` | Translation of messages and of errors |
@@ -18,6 +19,7 @@ mod auth;
 mod backend;
 mod cluster;
 mod convert;
+mod direct;
 mod election;
 mod errors;
 mod framing;
@@ -33,6 +35,7 @@ mod measure;
 mod queue;
 mod watch;
 
+pub(crate) use direct::DirectCall;
 pub(crate) use framing::{PREFIX_BYTES, framed_length};
 pub use gateway::calls;
 pub(crate) use gateway::{method_name, methods};
@@ -151,21 +154,15 @@ where
         // Operators can still log in and get the status, through the gateway.
         let is_for_operators =
             [MaintenanceServer::<Backend>::NAME, AuthServer::<Backend>::NAME].contains(&S::NAME);
-        if backend.api.view.is_unavailable() && !is_for_operators {
-            return errors::status(Error::Unavailable).into_http();
-        }
-        if requires_leader(request.headers()) && backend.leader().is_none() {
-            return errors::no_leader().into_http();
+        if let Some(status) = refusal_of(&backend, request.headers(), is_for_operators) {
+            return status.into_http();
         }
         let time_limit = time_limit(request.headers());
         // A generated server is always ready.
         let calling = server(backend).call(request);
         let Ok(response) = match time_limit {
             None => calling.await,
-            // The client's cancellation may be stuck in the network.
-            Some(limit) => timeout(limit, calling).await.unwrap_or_else(|_| {
-                Ok(Status::deadline_exceeded("context deadline exceeded").into_http())
-            }),
+            Some(limit) => timeout(limit, calling).await.unwrap_or_else(|_| Ok(timed_out())),
         };
         // A call that fails before its first response has its status in the headers.
         match Status::from_header_map(response.headers()) {
@@ -180,6 +177,42 @@ where
         }
     };
     Router::new().route(&format!("/{}/{{method}}", S::NAME), post(call))
+}
+
+/// Serves a call that needs no [`service`].
+pub(crate) async fn serve_directly(
+    api: &Arc<Api>,
+    call: DirectCall,
+    headers: &HeaderMap,
+    context: &CallContext,
+    remote: &Remote,
+) -> Response {
+    let presence = remote.presence.clone();
+    let backend = Backend { api: api.clone(), context: context.clone(), presence };
+    if let Some(status) = refusal_of(&backend, headers, false) {
+        return status.into_http();
+    }
+    match time_limit(headers) {
+        None => call.serve(&backend).await,
+        // The timer is boxed, because it would enlarge the future of every request.
+        Some(limit) => {
+            Box::pin(timeout(limit, call.serve(&backend))).await.unwrap_or_else(|_| timed_out())
+        }
+    }
+}
+
+/// Why a node does not even start a call with these `headers`, if it does not.
+fn refusal_of(backend: &Backend, headers: &HeaderMap, is_for_operators: bool) -> Option<Status> {
+    if backend.api.view.is_unavailable() && !is_for_operators {
+        return Some(errors::status(Error::Unavailable));
+    }
+    (requires_leader(headers) && backend.leader().is_none()).then(errors::no_leader)
+}
+
+/// The response after a call's [`time_limit`]. The client's cancellation may be stuck in the
+/// network.
+fn timed_out<B: Default>() -> Response<B> {
+    Status::deadline_exceeded("context deadline exceeded").into_http()
 }
 
 /// How long the client waits for the response, from the header `grpc-timeout`.

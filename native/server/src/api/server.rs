@@ -21,7 +21,7 @@ use crate::api::admission::{Channel, Entrance};
 use crate::api::auth::Remote;
 use crate::api::http::response::{HttpResponse, rejection};
 use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
-use crate::api::{Api, http};
+use crate::api::{Api, etcd, http};
 use crate::budget::meter::{self, Meter};
 use crate::budget::{Account, CurrentAccount, OVERLOADED, REQUEST_BYTES, Tenant, turns};
 use crate::error::NodeError;
@@ -448,8 +448,13 @@ impl Connection {
             .counted_in(timer.as_ref().and_then(Timer::rpc).cloned());
         let finish = |response: &HttpResponse| Some(timer?.on_response(response));
         let mut response = match self.admit(&mut request, route, &mut upload).await {
-            Ok(context) => {
-                let response = self.dispatch(request, &context).await?;
+            Ok((context, direct_call)) => {
+                let response = if let Some(call) = direct_call {
+                    let api = &self.shared.api;
+                    etcd::serve_directly(api, call, request.headers(), &context, &self.remote).await
+                } else {
+                    Box::pin(self.dispatch(request, &context)).await?
+                };
                 let keeps_frames = route.format == Format::Gateway && !is_http2;
                 let timer = finish(&response);
                 response.map(|body| {

@@ -17,8 +17,10 @@ use tonic::{Request, Response, Status};
 #[tonic::async_trait]
 impl Kv for Backend {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Answer<pb::RangeResponse> {
-        let request = request.into_inner();
-        let mut result = self.read_range(convert::range(&request)?, request.serializable).await?;
+        let is_serializable = request.get_ref().serializable;
+        // The request shares the connection's buffer, so it must not outlive its translation.
+        let range = convert::range(&request.into_inner())?;
+        let mut result = self.read_range(range, is_serializable).await?;
         let header = self.header(result.revision);
         if self.context.reply_bytes() <= TONIC_BYTES_MAX {
             return Ok(Response::new(convert::range_response(header, result)));
@@ -89,11 +91,12 @@ impl Kv for Backend {
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
-        let request = request.into_inner();
+        let is_serializable = is_serializable(request.get_ref());
         let is_compacted = self.api.view.is_compacted();
-        let txn = convert::txn(&request, self.api.inbox.limits().txn_ops_max, is_compacted)?;
+        let ops_max = self.api.inbox.limits().txn_ops_max;
+        let txn = convert::txn(&request.into_inner(), ops_max, is_compacted)?;
         let request = if txn.is_read_only() {
-            read(Read::Txn(txn), is_serializable(&request))
+            read(Read::Txn(txn), is_serializable)
         } else {
             Write::Txn(txn).into()
         };

@@ -9,14 +9,14 @@ use super::body::ChargedBody;
 use super::routes::{Access, Route};
 use super::upload::Upload;
 use crate::api::auth::ANONYMOUS_BYTES_MAX;
-use crate::api::etcd;
+use crate::api::etcd::{self, DirectCall};
 use crate::api::http::is_grpc;
 use crate::api::http::response::{HttpResponse, rejection};
 use crate::budget::{Charge, ELEMENT_BYTES, Tenant};
 use crate::inbox::{CallContext, Format};
 use crate::options::Traffic;
 use crate::transport::PEER_PATH;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use futures_util::FutureExt as _;
 use hyper::body::Body as _;
 use hyper::{Method, Request, Version, header};
@@ -56,13 +56,14 @@ fn memory_of(request: &Request<Body>, route: Route) -> usize {
 }
 
 impl Connection {
-    /// Lets a request in, and gives it the body that `upload` receives.
+    /// Lets a request in, and gives it the body that `upload` receives. Also returns that body in
+    /// decoded form instead, if the request is a call that is served directly.
     pub(super) async fn admit(
         &self,
         request: &mut Request<Body>,
         mut route: Route,
         upload: &mut Upload,
-    ) -> Result<CallContext, Error> {
+    ) -> Result<(CallContext, Option<DirectCall>), Error> {
         let api = &self.shared.api;
         if route.access == Access::Metrics
             && (self.channel.traffic == Traffic::Metrics
@@ -106,10 +107,14 @@ impl Connection {
                 login,
                 api.message_bytes_max(),
             );
-            return Ok(context);
+            return Ok((context, None));
         }
-        self.receive(request, route, upload, &mut charge, login).await?;
-        Ok(CallContext::new(caller, route.format, charge))
+        let body = self.receive(request, route, upload, &mut charge, login).await?;
+        let call = DirectCall::of(request, &body);
+        if call.is_none() {
+            *request.body_mut() = body.into();
+        }
+        Ok((CallContext::new(caller, route.format, charge), call))
     }
 
     /// Checks the client's certificate, and the request's host and origin.
@@ -168,7 +173,7 @@ impl Connection {
         upload: &mut Upload,
         charge: &mut Charge,
         login: Result<(), Error>,
-    ) -> Result<(), Error> {
+    ) -> Result<Bytes, Error> {
         let limit = match route.format {
             _ if login.is_err() => ANONYMOUS_BYTES_MAX,
             Format::Protobuf => self.shared.api.message_bytes_max() + etcd::PREFIX_BYTES,
@@ -188,8 +193,7 @@ impl Connection {
         }
         let elements = etcd::count_elements(route.format, request.uri().path(), &body)?;
         charge.grow(elements.saturating_sub(4) * ELEMENT_BYTES)?;
-        *request.body_mut() = body.into();
-        Ok(())
+        Ok(body)
     }
 
     /// Responds to a request that the gate has refused.

@@ -131,7 +131,13 @@ impl Upload {
         charge: &mut Charge,
     ) -> Result<Bytes, Error> {
         let mut length = usize::try_from(self.body.size_hint().lower()).unwrap_or(usize::MAX);
-        if is_grpc && self.fill(PREFIX_BYTES).await? {
+        let mut whole = None;
+        if is_grpc && self.buffer.is_empty() && self.has_more(PAUSE_MAX).await? {
+            whole = self.take_whole_message()?;
+        }
+        if let Some(message) = &whole {
+            length = message.len();
+        } else if is_grpc && self.fill(PREFIX_BYTES).await? {
             length = framed_length(&self.buffer).unwrap_or(0);
         }
         let mut covered = COVERED_BYTES;
@@ -144,11 +150,28 @@ impl Upload {
             }
             charge.grow(REQUEST_COPIES * length.saturating_sub(covered))?;
             covered = covered.max(length);
+            if let Some(message) = whole {
+                return Ok(message);
+            }
             if !self.fill(length).await? || !self.has_more(PAUSE_MAX).await? {
                 return Ok(std::mem::take(&mut self.buffer).into());
             }
             length = (2 * length).min(limit).max(length + self.rest.len());
         }
+    }
+
+    /// Takes what has arrived without copying it, if that is one gRPC message and the whole body.
+    fn take_whole_message(&mut self) -> Result<Option<Bytes>, Error> {
+        if framed_length(&self.rest) != Some(self.rest.len()) {
+            return Ok(None);
+        }
+        let message = std::mem::take(&mut self.rest);
+        if self.has_more(PAUSE_MAX).now_or_never().transpose()? == Some(false) {
+            return Ok(Some(message));
+        }
+        // The message shares the connection's buffer, and must not keep that alive while it waits.
+        self.buffer = message.to_vec();
+        Ok(None)
     }
 
     /// Turns this into a body of whole gRPC messages. A task queues them as they arrive, and ends
