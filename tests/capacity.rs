@@ -17,12 +17,17 @@ use subject::{Subject, WRITE_KINDS};
 
 const TINY: Shape = Shape { key_bytes: 4, value_bytes: 0, is_leased: false };
 const LEASED: Shape = Shape { key_bytes: 23, value_bytes: 1, is_leased: true };
+/// The longest key that is copied instead of shared.
+const COPIED_KEYS: Shape = Shape { key_bytes: 96, ..LEASED };
 const LONG_KEYS: Shape = Shape { key_bytes: 8_176, ..TINY };
 const MEDIUM_VALUES: Shape = Shape { value_bytes: 800, ..TINY };
 const LONG_VALUES: Shape = Shape { value_bytes: 20_464, ..LEASED };
 
 /// Each of these strains one part of the state.
-const EXTREMES: [&[Load]; 14] = [
+const EXTREMES: [&[Load]; 17] = [
+    &[Load::Keys(COPIED_KEYS), Load::Compact, Load::DeleteAll],
+    &[Load::Keys(COPIED_KEYS), Load::ThinKeys(2), Load::Keys(COPIED_KEYS), Load::Expire],
+    &[Load::Keys(Shape { is_leased: false, ..COPIED_KEYS }), Load::Claims, Load::DeleteAll],
     &[Load::Keys(LONG_KEYS), Load::DeleteAll, Load::Leases, Load::RevokeOwned],
     &[Load::Keys(LONG_KEYS), Load::Claims, Load::Compact],
     &[Load::Keys(TINY), Load::Compact, Load::DeleteAll, Load::Keys(LONG_VALUES)],

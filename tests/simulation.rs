@@ -339,12 +339,16 @@ fn a_nonexistent_node_cannot_be_added() {
 
 #[test]
 fn a_cluster_that_does_not_recover_in_time_violates_liveness() {
-    let mut options = Options::swarm(1);
-    options.faults.as_mut().expect("a swarm has faults").recovery_timeout =
-        Duration::from_micros(1);
-    let mut sim = Sim::new(options);
-    while sim.step() {}
-    assert_eq!(sim.violation().map(|violation| violation.property), Some(Property::Liveness));
+    let violated_property = |seed| {
+        let mut options = Options::swarm(seed);
+        let faults = options.faults.as_mut().expect("a swarm has faults");
+        faults.recovery_timeout = Duration::from_micros(1);
+        let mut sim = Sim::new(options);
+        while sim.step() {}
+        sim.violation().expect("no cluster recovers that fast").property
+    };
+    // If a client is still waiting, that is reported first.
+    assert!((1..10).any(|seed| violated_property(seed) == Property::Liveness));
 }
 
 /// A run that ends with a stability phase, and has no late message that could excuse an election.

@@ -22,7 +22,6 @@ mod command;
 mod condition;
 mod encoding;
 mod failure;
-mod key;
 mod lease;
 mod range;
 mod stamp;
@@ -31,6 +30,7 @@ mod usage;
 mod validation;
 mod watch;
 
+pub(crate) use crate::collections::key::{Key, KeyRef};
 pub use alarm::{ALARMS_MAX, Alarm};
 pub(crate) use auth::FIRST_KEY;
 pub use auth::{
@@ -44,7 +44,6 @@ pub use command::{
 };
 pub use condition::{Condition, KeyWrite, Written};
 pub(crate) use failure::Failure;
-pub(crate) use key::Key;
 pub use lease::{
     LeaseBatch, LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter,
     OwnerUsage, Renewed, TTL_MAX, TTL_MIN,

@@ -2,5 +2,8 @@
 
 pub(crate) mod bounded;
 pub(crate) mod cow_map;
+pub(crate) mod key;
+pub(crate) mod packed_keys;
+pub(crate) mod sparse_array;
 
 pub use crate::raft::internal::{ChunkedVec, Queue};

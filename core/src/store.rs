@@ -58,7 +58,7 @@ pub use accounts::{Accounts, Unlimited};
 pub(crate) use budget::BYTES_PER_UNIT;
 pub use budget::{CancelFlag, ReadError, WorkBudget};
 
-use crate::api::{Alarm, Backups, Key, Settings};
+use crate::api::{Alarm, Backups, Settings};
 use crate::config::Limits;
 use crate::id::{Incarnation, Index, Revision};
 use crate::store::auth::Auth;
@@ -69,11 +69,9 @@ use crate::store::mvcc::Mvcc;
 use crate::store::session::Sessions;
 use crate::store::stamp::Stamps;
 use crate::time::{ClusterTime, UnixTime};
-use crate::values::{Value, Values};
+use crate::values::Values;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::hint::black_box;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The store is defragmented whenever this fraction of the capacity may have been left in holes.
@@ -159,17 +157,7 @@ impl Store {
             return;
         }
         // No budget covers this, and a long key costs more to compare than a cache miss.
-        let keys: Vec<Key> = keys.filter(|key| key.len() < BYTES_PER_UNIT).map(Key::new).collect();
-        let load = |key: &Key| _ = black_box(matches!(key, Key::Long(_)));
-        let versions = self.mvcc.index().get_many(&keys, load);
-        for version in &versions {
-            black_box((Arc::strong_count(version), version.position, version.version));
-        }
-        for version in &versions {
-            if let Some(Value::Inline { bytes, .. }) = &version.value {
-                black_box(bytes.iter().step_by(64).fold(0, |all, byte| all ^ byte));
-            }
-        }
+        self.mvcc.prefetch(&Vec::from_iter(keys.filter(|key| key.len() < BYTES_PER_UNIT)));
     }
 
     /// Returns the store, and leaves a placeholder without keys, leases and sessions. That keeps
@@ -263,7 +251,7 @@ impl Store {
 
     /// The most [work](WorkBudget) that one scan can take.
     pub(crate) fn scan_work(&self) -> usize {
-        self.mvcc.index().len()
+        self.mvcc.index_len()
             + self.mvcc.history().len()
             + self.footprint().data_bytes() / BYTES_PER_UNIT
     }

@@ -47,8 +47,11 @@ const TTL_MIN: u64 = 2;
 const ITEM_BYTES: usize = 32;
 
 /// What the capacity counts for a key and for a claim, apart from their bytes.
-const KEY_BYTES: usize = 416;
+const KEY_BYTES: usize = 320;
 const CLAIM_BYTES: usize = 64;
+
+/// This many bytes of a key count twice.
+const COPIED_KEY_BYTES: usize = 96;
 
 /// What the history counts for a change, and for a replaced version or a tombstone.
 const CHANGE_BYTES: usize = 80;
@@ -564,7 +567,10 @@ impl Model {
 fn size(item: &Item, limit: Limit) -> usize {
     item.value.as_ref().map_or(0, |value| match limit {
         Limit::Quota => ITEM_BYTES + item.key.len() + value.len(),
-        _ => KEY_BYTES + memory(&item.key) + value_size(value, limit),
+        _ => {
+            let key_bytes = memory(&item.key) + item.key.len().min(COPIED_KEY_BYTES);
+            KEY_BYTES + key_bytes + value_size(value, limit)
+        }
     })
 }
 

@@ -1,9 +1,9 @@
 //! Applies committed commands: checks the permission and the session, and executes the write.
 
-use crate::api::{Caller, Command, Failure, Key, Outcome, Session, Settings, TTL_MIN, Write};
+use crate::api::{Caller, Command, Failure, Outcome, Session, Settings, TTL_MIN, Write};
 use crate::error::Error;
 use crate::id::{Index, LeaseId, Revision};
-use crate::store::budget::{ReadError, WorkBudget};
+use crate::store::budget::{ReadError, WorkBudget, key_work};
 use crate::store::digest::Digest;
 use crate::store::session::CachedResponse;
 use crate::store::txn::Plan;
@@ -145,7 +145,7 @@ impl Store {
         id: LeaseId,
         budget: &mut WorkBudget,
     ) -> Result<(), ReadError> {
-        self.leases.keys(id).try_for_each(|key| budget.spend(key.work()))
+        self.leases.keys(id).try_for_each(|key| budget.spend(key_work(key.as_bytes())))
     }
 
     fn execute(
@@ -220,14 +220,14 @@ impl Store {
     }
 
     /// Puts or deletes one key and updates its lease. Returns whether the key existed.
-    pub(super) fn write_key(&mut self, key: Key, value: Option<Value>, lease: LeaseId) -> bool {
+    pub(super) fn write_key(&mut self, key: &[u8], value: Option<Value>, lease: LeaseId) -> bool {
         let value = value.map(|value| self.values.intern(value));
         let stamp = self.stamps.current.clone();
         let time = self.leases.clock.last_command;
-        let (key, replaced) = self.mvcc.write(key, value, lease, stamp, time);
-        self.leases.move_key(&key, replaced.as_ref().map_or(LeaseId::NONE, |old| old.lease), lease);
-        self.claims.remove(&key);
-        replaced.is_some()
+        let written = self.mvcc.write(key, value, lease, stamp, time);
+        self.leases.move_key(key, &written, lease);
+        self.claims.remove(key);
+        written.old_lease.is_some()
     }
 
     /// Ends a lease and deletes its keys in key order, in one revision.
@@ -238,10 +238,12 @@ impl Store {
 
     /// Ends a lease and deletes its keys, as part of the next revision.
     pub(super) fn end_lease(&mut self, id: LeaseId) {
-        let keys: Vec<Key> = self.leases.keys(id).cloned().collect();
-        for key in keys {
-            self.write_key(key, None, LeaseId::NONE);
+        // Deleting a key detaches it. A list of all keys would take more memory than a clone.
+        let before = self.leases.clone();
+        for key in before.keys(id) {
+            self.write_key(key.as_bytes(), None, LeaseId::NONE);
         }
+        drop(before);
         self.leases.remove(id);
     }
 }

@@ -1,6 +1,6 @@
 //! Bounds the work and the memory of one operation on the store.
 
-use crate::api::{Failure, Item, Key};
+use crate::api::{Failure, Item};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::store::version::Version;
@@ -50,14 +50,22 @@ pub struct WorkBudget {
     peak_bytes: usize,
     /// Whether the result lacks an item or a value.
     is_short: bool,
-    /// `None` if the operation must not wait for the disk.
-    reader: Option<ValueReader>,
-    /// The cold values that have been read and kept, so that none is read twice. Unlike the others,
-    /// they take memory of their own.
-    loaded: BTreeMap<ValueId, Bytes>,
-    /// How many more bytes of them the result may have, and how many the comparisons may keep.
+    /// Whether the operation may wait for the disk.
+    may_block: bool,
+    /// `None` until it reads a cold value. Most operations never do.
+    cold: Option<Box<ColdValues>>,
+    /// How many more bytes of cold values the result may have, and the comparisons may keep.
     load_bytes_left: usize,
     compared_bytes_left: usize,
+}
+
+/// What an operation has read from value files.
+#[derive(Debug, Default)]
+struct ColdValues {
+    reader: ValueReader,
+    /// The values that it has kept, so that none is read twice. Unlike the others, they take memory
+    /// of their own.
+    loaded: BTreeMap<ValueId, Bytes>,
 }
 
 /// Why a read has no result.
@@ -96,7 +104,7 @@ impl From<Failure> for ReadError {
 impl WorkBudget {
     /// Allows `work_max` units of work, and reading cold values.
     pub fn new(work_max: usize) -> Self {
-        Self { reader: Some(ValueReader::default()), ..Self::in_memory(work_max) }
+        Self { may_block: true, ..Self::in_memory(work_max) }
     }
 
     /// Allows `work_max` units of work, and nothing that waits for the disk.
@@ -112,8 +120,8 @@ impl WorkBudget {
             sorted_bytes: 0,
             peak_bytes: 0,
             is_short: false,
-            reader: None,
-            loaded: BTreeMap::new(),
+            may_block: false,
+            cold: None,
             load_bytes_left: usize::MAX,
             compared_bytes_left: COMPARED_BYTES_KEPT,
         }
@@ -127,16 +135,27 @@ impl WorkBudget {
     /// A fresh budget like [`WorkBudget::new`], for another operation of the same job. It reads
     /// into the buffers of this one, and shares its room for compared values.
     pub(crate) fn renewed(self, work_max: usize) -> Self {
+        let renew = |cold: Box<ColdValues>| {
+            Box::new(ColdValues { reader: cold.reader.renewed(), loaded: BTreeMap::new() })
+        };
         Self {
-            reader: Some(self.reader.unwrap_or_default().renewed()),
+            cold: self.cold.map(renew),
             compared_bytes_left: self.compared_bytes_left,
-            ..Self::in_memory(work_max)
+            ..Self::new(work_max)
         }
     }
 
     /// Whether the operation may wait for the disk.
     pub(super) fn may_block(&self) -> bool {
-        self.reader.is_some()
+        self.may_block
+    }
+
+    fn cold(&mut self) -> &mut ColdValues {
+        self.cold.get_or_insert_default()
+    }
+
+    fn loaded(&self, id: ValueId) -> Option<&Bytes> {
+        self.cold.as_ref()?.loaded.get(&id)
     }
 
     /// Runs `read` without a limit on its work.
@@ -197,11 +216,7 @@ impl WorkBudget {
 
     /// Fails if `value` is cold, and the operation must not wait for the disk.
     pub(super) fn check_readable(&self, values: &Values, value: &Value) -> Result<(), ReadError> {
-        if self.reader.is_none() && values.peek(value).is_err() {
-            Err(ReadError::Cold)
-        } else {
-            Ok(())
-        }
+        if !self.may_block && values.peek(value).is_err() { Err(ReadError::Cold) } else { Ok(()) }
     }
 
     /// The bytes of a value that the result does not keep.
@@ -213,21 +228,23 @@ impl WorkBudget {
             Ok(bytes) => return Ok(bytes.clone()),
             Err(handle) => handle,
         };
-        if let Some(bytes) = self.loaded.get(&handle.id) {
+        if let Some(bytes) = self.loaded(handle.id) {
             return Ok(bytes.clone());
         }
         if self.is_cancelled() {
             return Err(ReadError::OverBudget);
         }
-        let reader = self.reader.as_mut().ok_or(ReadError::Cold)?;
-        Ok(values.files().read(handle, reader)?)
+        if !self.may_block {
+            return Err(ReadError::Cold);
+        }
+        Ok(values.files().read(handle, &mut self.cold().reader)?)
     }
 
     /// Keeps the `bytes` of a cold value that has been compared, if there is room for them.
     pub(super) fn keep_compared(&mut self, id: ValueId, bytes: Bytes) {
         if let Some(left) = self.compared_bytes_left.checked_sub(bytes.len()) {
             self.compared_bytes_left = left;
-            self.loaded.insert(id, bytes);
+            self.cold().loaded.insert(id, bytes);
         }
     }
 
@@ -255,20 +272,24 @@ impl WorkBudget {
     /// room](WorkBudget::has_room_to_sort) for them.
     pub(super) fn keep_sorted(&mut self, id: ValueId, bytes: Bytes) {
         let length = bytes.len();
-        if self.loaded.insert(id, bytes).is_none() {
+        if self.cold().loaded.insert(id, bytes).is_none() {
             self.load_bytes_left -= length;
         }
     }
 
     /// The item of `version` for the result, which [`WorkBudget::keeps`] must have measured.
     #[inline]
-    pub(super) fn item(&mut self, values: &Values, version: &Version) -> Result<Item, ReadError> {
+    pub(super) fn item(
+        &mut self,
+        values: &Values,
+        version: Version<'_>,
+    ) -> Result<Item, ReadError> {
         let Some(value) = &version.value else { return Ok(version.item_with(None)) };
         let handle = match values.peek(value) {
             Ok(bytes) => return Ok(version.item_with(Some(bytes.clone()))),
             Err(handle) => handle,
         };
-        if let Some(bytes) = self.loaded.get(&handle.id) {
+        if let Some(bytes) = self.loaded(handle.id) {
             return Ok(version.item_with(Some(bytes.clone())));
         }
         self.is_short |= handle.len() > self.load_bytes_left;
@@ -277,20 +298,20 @@ impl WorkBudget {
         }
         self.load_bytes_left -= handle.len();
         let bytes = self.read(values, value)?;
-        self.loaded.insert(handle.id, bytes.clone());
+        self.cold().loaded.insert(handle.id, bytes.clone());
         Ok(version.item_with(Some(bytes)))
     }
 
     /// Takes the cold values that have been read and kept.
     pub(crate) fn take_loaded(&mut self) -> Vec<(ValueId, Bytes)> {
-        Vec::from_iter(std::mem::take(&mut self.loaded))
+        let Some(cold) = &mut self.cold else { return Vec::new() };
+        Vec::from_iter(std::mem::take(&mut cold.loaded))
     }
 
     /// How many cold values were read, and the units of work that this was like.
     pub(crate) fn cold_reads(&self) -> (u64, usize) {
-        self.reader
-            .as_ref()
-            .map_or((0, 0), |reader| (reader.values, reader.block_bytes / BYTES_PER_UNIT))
+        let reader = self.cold.as_ref().map(|cold| &cold.reader);
+        reader.map_or((0, 0), |reader| (reader.values, reader.block_bytes / BYTES_PER_UNIT))
     }
 
     /// The number of items that were measured.
@@ -304,9 +325,14 @@ impl WorkBudget {
     }
 }
 
-impl Key {
-    /// The [work](WorkBudget) of visiting and comparing this key.
-    pub(crate) fn work(&self) -> usize {
-        1 + self.as_bytes().len() / BYTES_PER_UNIT
+/// The [work](WorkBudget) of visiting and comparing `key`.
+pub(super) fn key_work(key: &[u8]) -> usize {
+    1 + key.len() / BYTES_PER_UNIT
+}
+
+impl Version<'_> {
+    /// The work of visiting this version and comparing its key.
+    pub(crate) fn work(self) -> usize {
+        key_work(&self.key)
     }
 }

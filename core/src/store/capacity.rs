@@ -14,12 +14,11 @@
 //! The history gets the part of each limit that is unused, so a delete frees
 //! space at once. The log and the sessions are bounded in proportion to the memory limit.
 
-use crate::api::{Failure, Key, Op, Put};
+use crate::api::{Failure, Op, Put};
 use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Limit;
 use crate::store::Store;
 use crate::store::footprint::{claim_bytes, key_bytes};
-use crate::store::version::Version;
 
 /// How far a write may take the store beyond its capacity or its quota, in bytes. Any put within
 /// the default limit can cross it, so the store is full, and says so, before it rejects one.
@@ -155,7 +154,7 @@ impl Store {
         for op in operations {
             total += match op {
                 Op::Put(put) => {
-                    let old = self.mvcc.get(&put.key).map(Version::value_bytes);
+                    let old = self.mvcc.get(&put.key).map(|old| old.value_bytes());
                     let old_size = old.map_or(0, |old| key_bytes(bound.limit, put.key.len(), old));
                     let length = put.value.as_ref().map_or(0, |value| value.len());
                     if size(put) <= old_size || old.is_some_and(|old| bound.tolerates(old, length))
@@ -165,7 +164,7 @@ impl Store {
                     self.check_space(bound)?;
                     size(put) - old_size
                 }
-                Op::Claim { key, .. } if self.claims.get(&Key::new(key)).is_none() => most(op),
+                Op::Claim { key, .. } if self.claims.get(key).is_none() => most(op),
                 _ => continue,
             };
             if Some(total) > room {

@@ -26,7 +26,7 @@ impl Store {
 
     /// The time of a readable revision, or 0 if it is unknown.
     pub fn time_of(&self, revision: Revision) -> UnixTime {
-        let first = self.mvcc.history().get(&Position::start_of(revision));
+        let first = self.mvcc.history().get(Position::start_of(revision));
         // The revision of a purge may have no change.
         let purged_at = (revision == self.last_purge.revision).then_some(self.last_purge.time);
         first.map(|change| change.new.stamp.time).or(purged_at).unwrap_or_default()
@@ -81,8 +81,8 @@ impl Store {
     ) -> impl Iterator<Item = Result<StampedChange, CorruptFile>> {
         let first = Position::start_of(revision.next().max(self.compact_revision()));
         let mut reader = ValueReader::default();
-        self.mvcc.history().iter_from(&first).map(move |(_, change)| {
-            let item = self.item_of(&change.new, &mut reader)?;
+        self.mvcc.history().iter_from(first).map(move |change| {
+            let item = self.item_of(change.new, &mut reader)?;
             Ok(StampedChange { item, previous: None, stamp: change.new.stamp.clone() })
         })
     }
@@ -131,7 +131,7 @@ impl Store {
         let mut changes = Vec::new();
         let mut count = 0;
         let mut bytes = 0;
-        let mut add = |new: &Version, previous: Option<&Version>, budget: &mut WorkBudget| {
+        let mut add = |new: Version<'_>, previous: Option<Version<'_>>, budget: &mut WorkBudget| {
             let previous = previous.filter(|old| query.previous && old.is_live());
             let size = new.item_size() + previous.map_or(0, Version::item_size) + new.stamp.size();
             (count, bytes) = (count + 1, bytes + size);
@@ -147,16 +147,16 @@ impl Store {
         };
         let first = Position { revision: since.next(), sub: query.skip };
         let mut next = undo.changes(&query.keys, (first, until), budget, &mut add)?;
-        let history = self.mvcc.history().iter_from(&first.max(Position::after(undo.boundary)));
-        for (position, change) in history.take_while(|(position, _)| position.revision <= until) {
+        let history = self.mvcc.history().iter_from(first.max(Position::after(undo.boundary)));
+        for change in history.take_while(|change| change.position().revision <= until) {
             if next.is_some() {
                 break;
             }
             budget.spend(change.new.work())?;
             if query.keys.contains(change.new.key.as_bytes())
-                && !add(&change.new, change.previous.as_deref(), budget)?
+                && !add(change.new, change.previous, budget)?
             {
-                next = Some(*position);
+                next = Some(change.position());
             }
         }
         let next = next.map(|position| (position.revision.prev(), position.sub));

@@ -21,13 +21,13 @@ impl Claims {
         self.key_bytes
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<&ClaimId> {
-        self.by_key.get(key)
+    pub(super) fn get(&self, key: &[u8]) -> Option<&ClaimId> {
+        if self.by_key.is_empty() { None } else { self.by_key.get(&Key::new(key)) }
     }
 
     /// The table's own reference to `key`, which may be replaced by an equal one.
     pub(super) fn key_mut(&mut self, key: &Key) -> Option<&mut Key> {
-        self.by_key.entry_mut(key).map(|(key, _)| key)
+        self.by_key.key_mut(key)
     }
 
     pub(super) fn insert(&mut self, key: Key, id: ClaimId) {
@@ -37,9 +37,9 @@ impl Claims {
         }
     }
 
-    pub(super) fn remove(&mut self, key: &Key) {
-        if !self.by_key.is_empty() && self.by_key.remove(key).is_some() {
-            self.key_bytes -= key.as_bytes().len();
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        if !self.by_key.is_empty() && self.by_key.remove(&Key::new(key)).is_some() {
+            self.key_bytes -= key.len();
         }
     }
 }

@@ -34,14 +34,14 @@ const READ_BYTES_MIN: usize = 64 << 10;
 
 impl Compare {
     /// The value of `version`, if the result depends on its bytes.
-    pub(super) fn compared_value<'a>(&self, version: &'a Version) -> Option<&'a Value> {
+    pub(super) fn compared_value<'a>(&self, version: Version<'a>) -> Option<&'a Value> {
         let Target::Value(operand) = &self.target else { return None };
         let needs_order = matches!(self.relation, Relation::Greater | Relation::Less);
-        version.value.as_ref().filter(|value| needs_order || value.len() == operand.len())
+        version.data.value.as_ref().filter(|value| needs_order || value.len() == operand.len())
     }
 
     /// The length of that value, if it is large.
-    fn large_bytes(&self, version: &Version) -> Option<usize> {
+    fn large_bytes(&self, version: Version<'_>) -> Option<usize> {
         self.compared_value(version).map(Value::len).filter(|bytes| *bytes > SMALL_BYTES_MAX)
     }
 }
@@ -68,7 +68,7 @@ impl<'a> Comparisons<'a> {
     pub(super) fn count(
         &mut self,
         compare: &Compare,
-        version: &Version,
+        version: Version<'_>,
         is_nested: bool,
     ) -> Result<(), Failure> {
         let Some(bytes) = compare.large_bytes(version) else { return Ok(()) };
@@ -85,10 +85,10 @@ impl<'a> Comparisons<'a> {
         &mut self,
         compare: &Compare,
         store: &Store,
-        version: Option<&Version>,
+        version: Option<Version<'_>>,
         budget: &mut WorkBudget,
     ) -> Result<bool, ReadError> {
-        let number = |field: fn(&Version) -> u64, operand: i64| {
+        let number = |field: fn(Version<'_>) -> u64, operand: i64| {
             version.map_or(0, field).cast_signed().cmp(&operand)
         };
         let order = match &compare.target {

@@ -6,15 +6,19 @@
 
 use crate::api::{Op, Put, Txn};
 use crate::bytes::allocated;
+use crate::collections::packed_keys::PACKED_BYTES_MAX;
 use crate::error::Limit;
 use crate::id::Revision;
 use crate::store::Store;
 use crate::store::version::{VERSION_OVERHEAD_BYTES, Version, large_bytes};
 
-/// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
-/// headers of allocations, and an entry in the index of leases. The rest is for its tombstone,
-/// because one command can delete all keys before any of them is freed.
-const KEY_OVERHEAD_BYTES: u64 = 256;
+/// What a key counts for in addition to its version, in bytes. That is for an entry in the index of
+/// leases and for its tombstone, because one command can delete all keys before any is freed.
+const KEY_OVERHEAD_BYTES: u64 = 160;
+
+/// Those have copies of a short key, so up to this many of its bytes count once more.
+pub(super) const COPIED_KEY_BYTES_MAX: usize = 96;
+const _: () = assert!(COPIED_KEY_BYTES_MAX >= PACKED_BYTES_MAX);
 
 /// What a lease counts for, in bytes. Half of it is for a copy, because one command renews all
 /// leases on a clone of the store.
@@ -43,7 +47,8 @@ pub(super) fn counted(limit: Limit, bytes: u64, large_bytes: u64) -> u64 {
 /// What a current key counts for against a limit of the capacity, given its length and that of its
 /// value.
 pub(super) fn key_bytes(limit: Limit, key: usize, value: usize) -> u64 {
-    let bytes = (VERSION_OVERHEAD_BYTES + allocated(key) + allocated(value)) as u64;
+    let key_bytes = allocated(key) + key.min(COPIED_KEY_BYTES_MAX);
+    let bytes = (VERSION_OVERHEAD_BYTES + key_bytes + allocated(value)) as u64;
     counted(limit, KEY_OVERHEAD_BYTES + bytes, large_bytes(value) as u64)
 }
 
@@ -91,6 +96,7 @@ impl Footprint<'_> {
     pub fn used_bytes(self) -> u64 {
         self.store.mvcc.live_bytes() as u64
             + self.store.len() as u64 * KEY_OVERHEAD_BYTES
+            + self.store.mvcc.copied_key_bytes() as u64
             + self.store.lease_count() as u64 * LEASE_BYTES
             + self.store.leases.owner_bytes()
             + claim_bytes(self.store.claims.by_key().len(), self.store.claims.key_bytes())
@@ -172,7 +178,7 @@ impl Footprint<'_> {
     pub(crate) fn kept_bytes(self, txn: &Txn) -> usize {
         let bytes = |op: &Op| match op {
             Op::Put(Put { key, value: None, .. }) => {
-                self.store.mvcc.get(key).map_or(0, Version::large_bytes)
+                self.store.mvcc.get(key).map_or(0, |current| current.large_bytes())
             }
             Op::Txn(nested) => self.kept_bytes(nested),
             Op::Put(_) | Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => 0,
@@ -189,7 +195,7 @@ impl Footprint<'_> {
                 counted(limit, bytes, large_bytes(value.len()).min(value.len()) as u64)
             }
             Op::Put(put) => {
-                let size = |current: &Version| {
+                let size = |current: Version<'_>| {
                     counted(limit, current.size() as u64, current.large_bytes() as u64)
                 };
                 self.store.mvcc.get(&put.key).map_or(0, size)

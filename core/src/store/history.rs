@@ -12,7 +12,7 @@ use crate::config::{Limits, Retention};
 use crate::error::Limit;
 use crate::id::{Index, Revision};
 use crate::store::capacity::{Bound, HISTORY_DIVISOR};
-use crate::store::version::Position;
+use crate::store::version::{Change, Position};
 use crate::store::{Evictions, Purge, Store};
 use crate::time::{ClusterTime, micros};
 use std::time::Duration;
@@ -37,8 +37,8 @@ impl Store {
     pub(super) fn purge(&mut self, index: Index) {
         let last = self.revision();
         let mut time = self.time_of(last);
-        let mut changes = self.mvcc.history().iter_from(&Position::start_of(last));
-        if changes.any(|(_, change)| !change.new.is_live()) {
+        let is_delete = |change: Change<'_>| !change.new.is_live();
+        if self.mvcc.history().iter_from(Position::start_of(last)).any(is_delete) {
             self.mvcc.skip_to(last.next());
             time = self.wall_time();
         }

@@ -18,6 +18,7 @@ mod owners;
 use crate::api::{Key, Name};
 use crate::collections::cow_map::CowMap;
 use crate::id::LeaseId;
+use crate::store::version::Written;
 use crate::time::{ClusterTime, micros};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -106,7 +107,7 @@ impl Leases {
 
     /// Restarts a lease's time to live and returns it, if the lease exists.
     pub(crate) fn renew(&mut self, id: LeaseId) -> Option<u64> {
-        let (_, lease) = self.by_id.entry_mut(&id)?;
+        let lease = self.by_id.get_mut(&id)?;
         self.by_expiry.remove(&(lease.expires_at, id));
         lease.expires_at = self.clock.after(lease.ttl);
         self.by_expiry.insert((lease.expires_at, id), ());
@@ -125,7 +126,7 @@ impl Leases {
 
     /// Adds a lease with an unused ID.
     pub(crate) fn insert(&mut self, id: LeaseId, mut lease: Lease) {
-        let known = self.owners.insert_with(lease.owner.take(), |shared, count| {
+        let known = self.owners.insert_with(&lease.owner.take(), |shared, count| {
             lease.owner.clone_from(shared);
             count.map_or(1, |count| count + 1)
         });
@@ -140,7 +141,7 @@ impl Leases {
     pub(crate) fn remove(&mut self, id: LeaseId) {
         let Some(lease) = self.by_id.remove(&id) else { return };
         self.by_expiry.remove(&(lease.expires_at, id));
-        let (_, count) = self.owners.entry_mut(&lease.owner).expect("every lease is counted");
+        let count = self.owners.get_mut(&lease.owner).expect("every lease is counted");
         *count -= 1;
         if *count == 0 {
             self.owners.remove(&lease.owner);
@@ -148,19 +149,24 @@ impl Leases {
         }
     }
 
-    /// Moves `key` from one lease to another. Either may be [`LeaseId::NONE`].
-    pub(crate) fn move_key(&mut self, key: &Key, from: LeaseId, to: LeaseId) {
-        if from != to && from != LeaseId::NONE {
-            self.keys.remove(&(from, key.clone()));
+    /// Attaches a `key` that has been `written` to its new `lease`, which may be [`LeaseId::NONE`].
+    pub(crate) fn move_key(&mut self, key: &[u8], written: &Written, lease: LeaseId) {
+        let old_lease = written.old_lease.unwrap_or(LeaseId::NONE);
+        if old_lease == lease {
+            return;
         }
-        if from != to && to != LeaseId::NONE {
-            self.keys.insert((to, key.clone()), ());
+        let key = written.key(key).to_key();
+        if old_lease != LeaseId::NONE {
+            self.keys.remove(&(old_lease, key.clone()));
+        }
+        if lease != LeaseId::NONE {
+            self.keys.insert((lease, key), ());
         }
     }
 
     /// The table's own reference to an attached `key`, which may be replaced by an equal one.
     pub(crate) fn key_mut(&mut self, id: LeaseId, key: &Key) -> Option<&mut Key> {
-        self.keys.entry_mut(&(id, key.clone())).map(|((_, key), ())| key)
+        self.keys.key_mut(&(id, key.clone())).map(|(_, key)| key)
     }
 
     /// The keys attached to a lease, in key order.
@@ -171,7 +177,7 @@ impl Leases {
 
     /// The first key of a lease that is not below `from`.
     pub(crate) fn first_key_from(&self, id: LeaseId, from: &[u8]) -> Option<&Key> {
-        let ((lease, key), ()) = self.keys.iter_from(&(id, Key::new(from))).next()?;
+        let ((lease, key), ()) = self.keys.first_from(&(id, Key::new(from)))?;
         (*lease == id).then_some(key)
     }
 

@@ -4,36 +4,43 @@
 //! previous one. A read of the past starts at the index and follows these links. A watch is a
 //! cursor into the history. [`search`] has the shortcuts for both.
 //!
+//! The index has its keys [packed](crate::collections::packed_keys) into its nodes, and the
+//! [history] is a sequence of arrays. Both point to the same copy of each version.
+//!
 //! A version has only a handle to a [large value](crate::values).
 //!
 //! Compaction has two steps. [`Mvcc::compact`] is replicated and only moves the lowest readable
 //! revision. [`Mvcc::collect_garbage`] is local and frees the memory a little at a time.
 
 mod defragment;
+mod history;
 mod holes;
 mod references;
 mod search;
 mod sort;
 
-use crate::api::{Failure, Key, Stamp};
+use crate::api::{Failure, Key, KeyRef, Stamp};
 use crate::collections::cow_map::CowMap;
+use crate::collections::packed_keys::SortedKeys;
 use crate::id::{LeaseId, Revision};
+use crate::store::footprint::COPIED_KEY_BYTES_MAX;
+use crate::store::mvcc::history::{History, StoredChange};
 use crate::store::mvcc::holes::Defragmenter;
-use crate::store::version::{Change, Position, Subtree, Version};
+use crate::store::version::{
+    Change, Position, SharedVersion, Subtree, Totals, Version, VersionData, Written,
+};
 use crate::time::ClusterTime;
 use crate::values::{Handle, Value};
-use std::sync::Arc;
+use std::hint::black_box;
 
 /// The keys with their retained history.
 #[derive(Clone, Debug)]
 pub(crate) struct Mvcc {
     /// The newest version of each key. A tombstone stays until it is garbage collected.
-    index: CowMap<Key, Arc<Version>, Subtree>,
-    history: CowMap<Position, Change>,
+    index: CowMap<Key, SharedVersion, Subtree, SortedKeys>,
+    history: History,
     /// The changes of the history that are [landmarks](search), by key.
     landmarks: CowMap<(Key, Position), ()>,
-    /// The new versions of those that change the number of keys.
-    creations_and_deletions: CowMap<Position, Arc<Version>>,
     /// The position of the next change. Its `sub` is 0 between commands.
     next: Position,
     /// The lowest revision that clients may read.
@@ -42,23 +49,52 @@ pub(crate) struct Mvcc {
     floor: Revision,
     /// The first change that garbage collection has not visited.
     collected: Position,
-    live_keys: usize,
-    live_bytes: usize,
-    /// The length of the current keys and values.
-    live_data_bytes: usize,
+    live: LiveSizes,
     history_bytes: usize,
-    /// A running total of the bytes that a compaction to the current revision frees. Only the
-    /// difference between two readings has a meaning.
-    freeable_total: u64,
+    /// The part of that which is large values.
+    history_large_bytes: usize,
+    totals: Totals,
     /// The bytes of the current revision's entries and tombstones, which no compaction can free.
     newest_bytes: u64,
-    /// The parts of `live_bytes`, `history_bytes` and `freeable_total` that are large values.
-    live_large_bytes: usize,
-    /// The length of those values, which is not rounded up as their memory is.
-    live_large_length: usize,
-    history_large_bytes: usize,
-    large_total: u64,
     defragmenter: Defragmenter,
+}
+
+/// Sums over the current versions of all keys.
+#[derive(Clone, Copy, Debug, Default)]
+struct LiveSizes {
+    keys: usize,
+    /// Their [sizes](Version::size).
+    bytes: usize,
+    /// The length of the keys and the values.
+    data_bytes: usize,
+    /// The length of the keys alone, up to [`COPIED_KEY_BYTES_MAX`] for each.
+    copied_key_bytes: usize,
+    /// The part of `bytes` that is large values.
+    large_bytes: usize,
+    /// The length of those values, which is not rounded up as their memory is.
+    large_length: usize,
+}
+
+impl LiveSizes {
+    #[inline]
+    fn add(&mut self, version: Version<'_>) {
+        self.keys += 1;
+        self.bytes += version.size();
+        self.data_bytes += version.data_bytes();
+        self.copied_key_bytes += version.key.len().min(COPIED_KEY_BYTES_MAX);
+        self.large_bytes += version.large_bytes();
+        self.large_length += version.large_length();
+    }
+
+    #[inline]
+    fn subtract(&mut self, version: Version<'_>) {
+        self.keys -= 1;
+        self.bytes -= version.size();
+        self.data_bytes -= version.data_bytes();
+        self.copied_key_bytes -= version.key.len().min(COPIED_KEY_BYTES_MAX);
+        self.large_bytes -= version.large_bytes();
+        self.large_length -= version.large_length();
+    }
 }
 
 impl Default for Mvcc {
@@ -73,23 +109,17 @@ impl Mvcc {
     pub(crate) fn restore(revision: Revision, compacted: Revision) -> Self {
         Self {
             index: CowMap::default(),
-            history: CowMap::default(),
+            history: History::default(),
             landmarks: CowMap::default(),
-            creations_and_deletions: CowMap::default(),
             next: Position::after(revision),
             compacted,
             floor: compacted,
             collected: Position::after(compacted),
-            live_keys: 0,
-            live_bytes: 0,
-            live_data_bytes: 0,
+            live: LiveSizes::default(),
             history_bytes: 0,
-            freeable_total: 0,
-            newest_bytes: 0,
-            live_large_bytes: 0,
-            live_large_length: 0,
             history_large_bytes: 0,
-            large_total: 0,
+            totals: Totals::default(),
+            newest_bytes: 0,
             defragmenter: Defragmenter::default(),
         }
     }
@@ -112,15 +142,19 @@ impl Mvcc {
     }
 
     pub(crate) fn live_keys(&self) -> usize {
-        self.live_keys
+        self.live.keys
     }
 
     pub(crate) fn live_bytes(&self) -> usize {
-        self.live_bytes
+        self.live.bytes
     }
 
     pub(crate) fn live_data_bytes(&self) -> usize {
-        self.live_data_bytes
+        self.live.data_bytes
+    }
+
+    pub(crate) fn copied_key_bytes(&self) -> usize {
+        self.live.copied_key_bytes
     }
 
     pub(crate) fn history_bytes(&self) -> usize {
@@ -128,12 +162,12 @@ impl Mvcc {
     }
 
     pub(crate) fn live_large_bytes(&self) -> u64 {
-        self.live_large_bytes as u64
+        self.live.large_bytes as u64
     }
 
     /// The total length of the current large values in bytes.
     pub(crate) fn live_large_length(&self) -> u64 {
-        self.live_large_length as u64
+        self.live.large_length as u64
     }
 
     pub(crate) fn history_large_bytes(&self) -> u64 {
@@ -142,7 +176,8 @@ impl Mvcc {
 
     /// The part of [`Mvcc::history_bytes_from`] that is large values.
     pub(crate) fn history_large_bytes_from(&self, revision: Revision) -> u64 {
-        self.first_change_after(revision).map_or(0, |change| self.large_total - change.large_before)
+        let next = self.first_change_after(revision);
+        next.map_or(0, |change| self.totals.large - change.totals_before.large)
     }
 
     pub(crate) fn newest_bytes(&self) -> u64 {
@@ -153,7 +188,8 @@ impl Mvcc {
     /// The result does not depend on garbage collection, so it is the same on every replica.
     pub(crate) fn history_bytes_from(&self, revision: Revision) -> u64 {
         let next = self.first_change_after(revision);
-        self.newest_bytes + next.map_or(0, |change| self.freeable_total - change.freeable_before)
+        self.newest_bytes
+            + next.map_or(0, |change| self.totals.freeable - change.totals_before.freeable)
     }
 
     /// When the revision after `revision` was proposed, if there is one.
@@ -161,16 +197,53 @@ impl Mvcc {
         self.first_change_after(revision).map(|change| change.time)
     }
 
-    fn first_change_after(&self, revision: Revision) -> Option<&Change> {
+    fn first_change_after(&self, revision: Revision) -> Option<Change<'_>> {
         // The first revision has no changes, and nor may that of a purge.
-        self.history.iter_from(&Position::after(revision)).next().map(|(_, change)| change)
+        self.history.first_from(Position::after(revision))
     }
 
-    pub(crate) fn index(&self) -> &CowMap<Key, Arc<Version>, Subtree> {
-        &self.index
+    /// The number of keys in the index, including those that have a tombstone.
+    pub(crate) fn index_len(&self) -> usize {
+        self.index.len()
     }
 
-    pub(crate) fn history(&self) -> &CowMap<Position, Change> {
+    /// The newest version or the tombstone of `key`.
+    pub(crate) fn newest(&self, key: &[u8]) -> Option<Version<'_>> {
+        self.index.get_entry(key).map(Version::from)
+    }
+
+    /// The same for all keys from `first` on, in key order.
+    pub(crate) fn newest_from(&self, first: &[u8]) -> impl Iterator<Item = Version<'_>> + use<'_> {
+        self.index.iter_from(first).map(Version::from)
+    }
+
+    /// The same for the keys after `last`, or for all keys if it is `None`.
+    pub(crate) fn newest_after(
+        &self,
+        last: Option<&Key>,
+    ) -> impl Iterator<Item = Version<'_>> + use<'_> {
+        self.index.iter_after(last.map(Key::as_bytes)).map(Version::from)
+    }
+
+    /// The same for all keys.
+    pub(crate) fn all_newest(&self) -> impl Iterator<Item = Version<'_>> {
+        self.newest_after(None)
+    }
+
+    /// Brings the newest versions of `keys` into the CPU cache, all at once.
+    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
+        let versions = self.index.get_many(keys, SortedKeys::prefetch);
+        for version in &versions {
+            black_box((SharedVersion::count(version), version.is_live(), version.lease));
+        }
+        for version in &versions {
+            if let Some(Value::Inline { bytes, .. }) = &version.value {
+                black_box(bytes.iter().step_by(64).fold(0, |all, byte| all ^ byte));
+            }
+        }
+    }
+
+    pub(crate) fn history(&self) -> &History {
         &self.history
     }
 
@@ -186,76 +259,75 @@ impl Mvcc {
     }
 
     /// The current version of `key`, if the key exists.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Version> {
-        self.index.get(&Key::new(key)).map(|newest| &**newest).filter(|newest| newest.is_live())
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Version<'_>> {
+        self.newest(key).filter(|newest| newest.is_live())
     }
 
     /// The version or tombstone that `version` replaced, if it is retained.
-    pub(crate) fn previous(&self, version: &Version) -> Option<&Arc<Version>> {
-        self.history.get(&version.position)?.previous.as_ref()
+    pub(crate) fn previous(&self, version: Version<'_>) -> Option<Version<'_>> {
+        self.history.get(version.position)?.previous
     }
 
     /// Writes a version of `key`, or a tombstone if `value` is `None`, as part of the next
-    /// revision. Returns the stored copy of the key, and the version that it replaces if the key
-    /// existed.
+    /// revision.
     pub(crate) fn write(
         &mut self,
-        key: Key,
+        key: &[u8],
         value: Option<Value>,
         lease: LeaseId,
         stamp: Stamp,
         time: ClusterTime,
-    ) -> (Key, Option<Arc<Version>>) {
+    ) -> Written {
         let position = self.next;
         self.next = position.next();
-        let mut new = None;
-        let previous = self.index.insert_with(key, |key, previous| {
+        self.append(key, time, |previous| {
             let (create_revision, version) = match previous.filter(|old| old.is_live()) {
                 _ if value.is_none() => (Revision(0), 0),
                 Some(old) => (old.create_revision, old.version.saturating_add(1)),
                 None => (position.revision, 1),
             };
-            let key = key.clone();
-            let version = Version { key, value, position, create_revision, version, lease, stamp };
-            new.insert(Arc::new(version)).clone()
-        });
-        let new = new.expect("insert_with has called the closure");
-        (new.key.clone(), self.record(new, previous, time))
+            VersionData { value, position, create_revision, version, lease, stamp }
+        })
     }
 
-    /// Appends a change whose new version is already in the index.
-    fn record(
+    /// Adds a change to the index and to the history. `make` computes its version from the newest
+    /// one so far.
+    fn append(
         &mut self,
-        new: Arc<Version>,
-        previous: Option<Arc<Version>>,
+        key: &[u8],
         time: ClusterTime,
-    ) -> Option<Arc<Version>> {
-        let freeable_before = self.freeable_total;
-        let large_before = self.large_total;
-        let change = Change { new, previous, time, freeable_before, large_before };
-        if change.new.position.sub == 0 {
-            self.freeable_total += std::mem::take(&mut self.newest_bytes);
+        make: impl FnOnce(Option<&SharedVersion>) -> VersionData,
+    ) -> Written {
+        let mut shared_key = None;
+        let mut new = None;
+        let previous = self.index.insert_with(key, |stored_key, previous| {
+            shared_key = stored_key.shareable();
+            new.insert(SharedVersion::from(make(previous))).clone()
+        });
+        let new = new.expect("insert_with has called the closure");
+        let old_lease = previous.as_ref().filter(|old| old.is_live()).map(|old| old.lease);
+        let written = Written { shared_key, old_lease };
+        let change = StoredChange { new, previous, time, totals_before: self.totals };
+        let change = self.history.push(written.key(key), change);
+
+        if change.position().sub == 0 {
+            self.totals.freeable += std::mem::take(&mut self.newest_bytes);
         }
         self.newest_bytes += change.own_bytes() as u64;
-        let replaced = change.previous.clone().filter(|old| old.is_live());
-        if let Some(old) = &replaced {
-            self.uncount_live(Some(old));
-            self.freeable_total += old.size() as u64;
+        if let Some(old) = change.replaced() {
+            self.live.subtract(old);
+            self.totals.freeable += old.size() as u64;
+            self.totals.large += old.large_bytes() as u64;
             self.history_large_bytes += old.large_bytes();
-            self.large_total += old.large_bytes() as u64;
         }
         if change.new.is_live() {
-            self.count_live(&change.new);
+            self.live.add(change.new);
         }
         self.history_bytes += change.garbage_bytes();
         if change.is_landmark() {
-            self.landmarks.insert((change.new.key.clone(), change.new.position), ());
+            self.landmarks.insert((change.new.key.to_key(), change.position()), ());
         }
-        if change.creates_or_deletes() {
-            self.creations_and_deletions.insert(change.new.position, change.new.clone());
-        }
-        self.history.insert(change.new.position, change);
-        replaced
+        written
     }
 
     /// Ends the current revision, if anything was written in it. Returns whether that is the case.
@@ -280,7 +352,7 @@ impl Mvcc {
     /// Advances to the later `revision` without any change, and compacts there.
     pub(crate) fn skip_to(&mut self, revision: Revision) {
         (self.next, self.compacted) = (Position::after(revision), revision);
-        self.freeable_total += std::mem::take(&mut self.newest_bytes);
+        self.totals.freeable += std::mem::take(&mut self.newest_bytes);
     }
 
     /// Whether [`Mvcc::collect_garbage`] has work to do with this `pinned` revision.
@@ -304,44 +376,38 @@ impl Mvcc {
             (self.floor, self.collected) = (target, Position::default());
         }
         let end = Position::after(self.floor);
+        let first = std::mem::replace(&mut self.collected, end);
         let mut work = 0;
-        let batch = self.history.iter_from(&self.collected).map_while(|(position, change)| {
-            (*position < end && work < work_max).then(|| {
-                work += change.new.work();
-                *position
-            })
-        });
-        let positions: Vec<Position> = batch.collect();
-        let last = positions.last().filter(|_| work >= work_max);
-        self.collected = last.map_or(end, |last| last.next());
-        for position in positions {
-            let Some(change) = self.history.remove(&position) else { continue };
+        for change in self.history.iter_from(first).take_while(|change| change.position() < end) {
+            let position = change.position();
+            if work >= work_max {
+                self.collected = position;
+                break;
+            }
+            work += change.new.work();
             self.history_bytes -= change.garbage_bytes();
             self.history_large_bytes -= change.large_bytes();
-            self.defragmenter.on_collected(&change);
+            self.defragmenter.on_collected(change);
             // Only consecutive versions of a key share a value. One at the floor stays in use.
             let freed = change.replaced().filter(|old| old.position.revision < self.floor);
-            if let Some(handle) = freed.and_then(Version::handle)
+            if let Some(handle) = freed.and_then(|old| old.handle())
                 && change.new.handle() != Some(handle)
             {
                 release(handle);
             }
+            let key = change.new.key;
             if change.is_landmark() {
-                self.landmarks.remove(&(change.new.key.clone(), position));
+                self.landmarks.remove(&(key.to_key(), position));
             }
-            if change.creates_or_deletes() {
-                self.creations_and_deletions.remove(&position);
-            }
-            let is_newest = |newest: &Arc<Version>| Arc::ptr_eq(newest, &change.new);
-            if !change.new.is_live() && self.index.get(&change.new.key).is_some_and(is_newest) {
-                self.index.remove(&change.new.key);
+            let is_newest = |newest: &SharedVersion| newest.position == position;
+            if !change.new.is_live() && self.index.get(&key).is_some_and(is_newest) {
+                self.index.remove(&key);
             }
             if position.revision == self.floor {
-                let change = Change { previous: None, ..change };
-                self.history_bytes += change.garbage_bytes();
-                self.history.insert(position, change);
+                self.history_bytes += change.own_bytes();
             }
         }
+        self.history.collect(first..self.collected, Position::start_of(self.floor));
     }
 
     /// Advances to `revision`, so that its changes can be [restored](Mvcc::restore_change).
@@ -349,102 +415,98 @@ impl Mvcc {
         self.next = Position::after(revision);
     }
 
-    /// Adds a version from a snapshot that precedes the retained history. Returns `false` if it is
+    /// Adds a version from a snapshot that precedes the retained history. Returns `None` if it is
     /// invalid; the store must then be discarded.
-    pub(crate) fn restore_base(&mut self, version: Arc<Version>) -> bool {
-        self.count_live(&version);
-        version.is_live()
-            && version.position.revision < self.compacted
-            && self.index.insert(version.key.clone(), version).is_none()
+    pub(crate) fn restore_base(&mut self, key: &[u8], data: VersionData) -> Option<Written> {
+        let is_valid = data.is_live() && data.position.revision < self.compacted;
+        let index_len = self.index.len();
+        is_valid.then(|| self.set_base(key, data)).filter(|_| self.index.len() > index_len)
+    }
+
+    /// Makes a version current without a change in the history.
+    fn set_base(&mut self, key: &[u8], data: VersionData) -> Written {
+        self.live.add(Version { key: KeyRef::Borrowed(key), data: &data });
+        let mut shared_key = None;
+        let previous = self.index.insert_with(key, |stored_key, _| {
+            shared_key = stored_key.shareable();
+            data.into()
+        });
+        Written { shared_key, old_lease: self.uncount(key, previous) }
+    }
+
+    /// Takes note that `key` no longer has the `old` version. Returns its lease, if it was live.
+    fn uncount(&mut self, key: &[u8], old: Option<SharedVersion>) -> Option<LeaseId> {
+        let old = old.filter(|old| old.is_live())?;
+        self.live.subtract(Version { key: KeyRef::Borrowed(key), data: &old });
+        Some(old.lease)
     }
 
     /// The versions that are visible at the compacted revision and older than it, in any order, and
     /// then the changes of that revision. Each comes with its [time](Change::time), if it has one.
-    pub(crate) fn compacted_state(&self) -> impl Iterator<Item = (&Version, ClusterTime)> {
-        let changes = |from| self.history.iter_from(&from).map(|(_, change)| change);
-        let replaced = changes(Position::after(self.compacted)).filter_map(Change::replaced);
-        let older = self.index.iter().map(|(_, newest)| &**newest).chain(replaced);
+    pub(crate) fn compacted_state(&self) -> impl Iterator<Item = (Version<'_>, ClusterTime)> {
+        let later = self.history.iter_from(Position::after(self.compacted));
+        let older = self.all_newest().chain(later.filter_map(Change::replaced));
         let older =
             older.filter(|version| version.is_live() && version.position.revision < self.compacted);
-        let last = changes(Position::start_of(self.compacted))
-            .take_while(|change| change.new.position.revision == self.compacted);
+        let last = self
+            .history
+            .iter_from(Position::start_of(self.compacted))
+            .take_while(|change| change.position().revision == self.compacted);
         let older = older.map(|version| (version, ClusterTime::default()));
-        older.chain(last.map(|change| (&*change.new, change.time)))
+        older.chain(last.map(|change| (change.new, change.time)))
     }
 
     /// Replays a version from a journal. One from before the compacted revision leaves no history.
-    /// Returns the stored copy of its key, and the lease of the version that it replaces. Fails if
-    /// it is invalid or out of order; the store must then be discarded.
+    /// Returns `None` if it is invalid or out of order; the store must then be discarded.
     pub(crate) fn replay(
         &mut self,
-        mut new: Arc<Version>,
+        key: &[u8],
+        data: VersionData,
         time: ClusterTime,
-    ) -> Result<(Key, LeaseId), ()> {
-        let revision = new.position.revision;
-        if self.history.last_key().is_some_and(|last| *last >= new.position) {
-            return Err(());
+    ) -> Option<Written> {
+        let revision = data.position.revision;
+        if self.history.last_position() >= Some(data.position) {
+            return None;
         }
-        if revision < self.compacted && new.is_live() {
-            self.count_live(&new);
-            let mut key = new.key.clone();
-            let replaced = self.index.insert_with(key.clone(), |stored, _| {
-                key = stored.clone();
-                Arc::make_mut(&mut new).key = key.clone();
-                new
-            });
-            return Ok((key, self.uncount_live(replaced)));
+        if revision < self.compacted && data.is_live() {
+            return Some(self.set_base(key, data));
         }
         // What the compacted revision has replaced is no longer part of the state.
-        let is_base = |old: &Arc<Version>| old.position.revision < self.compacted;
-        let mut lease = LeaseId::NONE;
-        if revision <= self.compacted && self.index.get(&new.key).is_some_and(is_base) {
-            let replaced = self.index.remove(&new.key);
-            lease = self.uncount_live(replaced);
+        let is_base = |old: &SharedVersion| old.position.revision < self.compacted;
+        let mut old_lease = None;
+        if revision <= self.compacted && self.index.get(key).is_some_and(is_base) {
+            let replaced = self.index.remove(key);
+            old_lease = self.uncount(key, replaced);
         }
         if revision < self.compacted {
-            return Ok((new.key.clone(), lease));
+            return Some(Written { shared_key: None, old_lease });
         }
-        let (key, replaced) = self.restore_change(new, time)?;
-        Ok((key, replaced.map_or(lease, |old| old.lease)))
+        let written = self.restore_change(key, data, time)?;
+        Some(Written { old_lease: written.old_lease.or(old_lease), ..written })
     }
 
-    fn count_live(&mut self, version: &Version) {
-        self.live_keys += 1;
-        self.live_bytes += version.size();
-        self.live_data_bytes += version.data_bytes();
-        self.live_large_bytes += version.large_bytes();
-        self.live_large_length += version.large_length();
-    }
-
-    /// Undoes [`Mvcc::count_live`] if there is a `version`, and returns its lease.
-    fn uncount_live(&mut self, version: Option<impl AsRef<Version>>) -> LeaseId {
-        let Some(version) = version.as_ref().map(AsRef::as_ref) else { return LeaseId::NONE };
-        self.live_keys -= 1;
-        self.live_bytes -= version.size();
-        self.live_data_bytes -= version.data_bytes();
-        self.live_large_bytes -= version.large_bytes();
-        self.live_large_length -= version.large_length();
-        version.lease
-    }
-
-    /// Replays a change from a snapshot, with the same result as [`Mvcc::write`].
-    /// Fails if the change is invalid; the store must then be discarded.
+    /// Replays a change from a snapshot, with the same result as [`Mvcc::write`]. Returns `None` if
+    /// the change is invalid; the store must then be discarded.
     pub(crate) fn restore_change(
         &mut self,
-        mut new: Arc<Version>,
+        key: &[u8],
+        data: VersionData,
         time: ClusterTime,
-    ) -> Result<(Key, Option<Arc<Version>>), ()> {
-        let previous = self.index.insert_with(new.key.clone(), |stored, _| {
-            // All versions share one copy of the key, as they did before the snapshot.
-            Arc::make_mut(&mut new).key = stored.clone();
-            new.clone()
+    ) -> Option<Written> {
+        let compacted = self.compacted;
+        let position = data.position;
+        let is_valid = (Position::start_of(compacted)..self.next).contains(&position)
+            && self.history.last_position() < Some(position)
+            && (data.is_live() || data.lease == LeaseId::NONE);
+        if !is_valid {
+            return None;
+        }
+        let mut replaces_base = false;
+        let written = self.append(key, time, |previous| {
+            replaces_base = previous.is_some_and(|old| old.position.revision < compacted);
+            data
         });
         // etcd can change a key twice in a revision, so an imported history can too.
-        let replaces_base =
-            previous.as_ref().is_some_and(|old| old.position.revision < self.compacted);
-        let is_valid = (Position::start_of(self.compacted)..self.next).contains(&new.position)
-            && (new.position.revision > self.compacted || !replaces_base)
-            && (new.is_live() || new.lease == LeaseId::NONE);
-        if is_valid { Ok((new.key.clone(), self.record(new, previous, time))) } else { Err(()) }
+        (position.revision > compacted || !replaces_base).then_some(written)
     }
 }

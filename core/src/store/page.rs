@@ -26,7 +26,7 @@ impl Page {
     pub(super) fn push(
         &mut self,
         values: &Values,
-        version: &Version,
+        version: Version<'_>,
         keys_only: bool,
         budget: &mut WorkBudget,
     ) -> Result<bool, ReadError> {

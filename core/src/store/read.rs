@@ -1,7 +1,7 @@
 //! Evaluates reads against the store.
 
 use crate::api::{
-    Item, Key, KeyHistory, LeaseBatch, LeaseInfo, LeaseList, Range, RangeResult, Renewed, StoreHash,
+    Item, KeyHistory, LeaseBatch, LeaseInfo, LeaseList, Range, RangeResult, Renewed, StoreHash,
 };
 use crate::binary;
 use crate::checksum::crc32;
@@ -12,7 +12,7 @@ use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::journal::Reader;
 use crate::store::page::Page;
-use crate::store::version::{Position, Version};
+use crate::store::version::{Position, Version, VersionData};
 use crate::values::{CorruptFile, ValueReader};
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl Store {
 
     /// Like [`Store::items`], with an error for each value that is in a corrupt file.
     pub fn try_items(&self) -> impl Iterator<Item = Result<Item, CorruptFile>> {
-        let versions = self.mvcc.index().iter().map(|(_, newest)| newest);
+        let versions = self.mvcc.all_newest();
         let mut reader = ValueReader::default();
         versions
             .filter(|newest| newest.is_live())
@@ -69,7 +69,7 @@ impl Store {
     /// The item of `version`. Blocks if its value is cold.
     pub(super) fn item_of(
         &self,
-        version: &Version,
+        version: Version<'_>,
         reader: &mut ValueReader,
     ) -> Result<Item, CorruptFile> {
         let value = version.value.as_ref().map(|value| self.values.read(value, reader));
@@ -89,12 +89,12 @@ impl Store {
         budget.spend_bytes(key.len())?;
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
         let mut stamps = Vec::new();
-        let mut add = |version: &Version, budget: &mut WorkBudget| {
+        let mut add = |version: Version<'_>, budget: &mut WorkBudget| {
             let fits = page.push(&self.values, version, false, budget);
             stamps.resize(page.items.len(), version.stamp.clone());
             fits
         };
-        let mut next = self.mvcc.index().get(&Key::new(key));
+        let mut next = self.mvcc.newest(key);
         if let Some((newest, before)) = next.zip(before) {
             let at = Position::start_of(before).max(Position::after(boundary));
             next = self.mvcc.version_at(newest, at, budget)?;
@@ -160,9 +160,10 @@ impl Store {
         let compact_revision = self.compact_revision();
         let mut hash = 0;
         let mut buffer = Vec::new();
-        let mut add = |version: &Version, budget: &mut WorkBudget| {
+        let mut add = |version: Version<'_>, budget: &mut WorkBudget| {
             let value = version.value.as_ref().map(|value| budget.read(&self.values, value));
-            let Version { key, position, create_revision, version, lease, .. } = version;
+            let key = version.key;
+            let VersionData { position, create_revision, version, lease, .. } = version.data;
             let fields = (key, value.transpose()?, position, create_revision, version, lease);
             buffer.clear();
             binary::append(&fields, &mut buffer);
@@ -172,16 +173,16 @@ impl Store {
         // Values can be large, so the work is proportional to their size.
         budget.spend(self.footprint().data_bytes() >> 8)?;
         let first = Position::after(compact_revision);
-        for (_, newest) in self.mvcc.index().iter() {
+        for newest in self.mvcc.all_newest() {
             if let Some(version) =
                 self.mvcc.version_at(newest, first, budget)?.filter(|version| version.is_live())
             {
                 add(version, budget)?;
             }
         }
-        let changes = self.mvcc.history().iter_from(&first);
-        for (_, change) in changes.take_while(|(position, _)| position.revision <= revision) {
-            add(&change.new, budget)?;
+        let changes = self.mvcc.history().iter_from(first);
+        for change in changes.take_while(|change| change.position().revision <= revision) {
+            add(change.new, budget)?;
         }
         Ok(StoreHash {
             revision: self.revision(),

@@ -46,7 +46,7 @@ impl Store {
 
     /// Names the live values that `is_selected` holds for, in the order of their numbers.
     fn name_values(&self, is_selected: impl Fn(Handle) -> bool) -> Vec<NamedValue> {
-        let mut found: Vec<(Handle, &Version)> = Vec::new();
+        let mut found: Vec<(Handle, Version<'_>)> = Vec::new();
         for version in self.mvcc.versions() {
             let handle = version.handle().filter(|handle| is_selected(*handle));
             found.extend(handle.map(|handle| (handle, version)));
@@ -54,8 +54,8 @@ impl Store {
         // Of the versions that share a value, the other nodes keep the newest the longest.
         found.sort_unstable_by_key(|(handle, version)| (handle.id, Reverse(version.position)));
         found.dedup_by_key(|(handle, _)| handle.id);
-        let name = |(handle, version): (Handle, &Version)| {
-            let name = ValueName { key: version.key.clone(), position: version.position };
+        let name = |(handle, version): (Handle, Version<'_>)| {
+            let name = ValueName { key: version.key.to_key(), position: version.position };
             NamedValue { name, handle }
         };
         found.into_iter().map(name).collect()
@@ -63,14 +63,15 @@ impl Store {
 
     /// The value with this name, if the store still has its version.
     pub(crate) fn value_named(&self, ValueName { key, position }: &ValueName) -> Option<&Value> {
-        let version = if let Some(change) = self.mvcc.history().get(position) {
-            &change.new
+        let version = if let Some(change) = self.mvcc.history().get(*position) {
+            change.new
         } else {
-            let newest = self.mvcc.index().get(key)?;
+            let newest = self.mvcc.newest(key.as_bytes())?;
             let unlimited = &mut WorkBudget::new(usize::MAX);
             self.mvcc.version_at(newest, position.next(), unlimited).ok()??
         };
-        version.value.as_ref().filter(|_| version.position == *position && version.key == *key)
+        let is_named = version.position == *position && *version.key == *key.as_bytes();
+        version.data.value.as_ref().filter(|_| is_named)
     }
 }
 

@@ -1,16 +1,15 @@
 //! Prepares a store for a new cluster: from a backup, or from the history of another database.
 //! Also lists the content of a store for another database.
 
-use crate::api::{Backups, Item, Key, Stamp, TTL_MAX, TTL_MIN};
+use crate::api::{Backups, Item, Stamp, TTL_MAX, TTL_MIN};
 use crate::bytes::Bytes;
 use crate::id::{Incarnation, LeaseId, Revision};
 use crate::store::auth::Auth;
 use crate::store::journal::Journal;
-use crate::store::version::{Position, Version};
+use crate::store::version::{Position, Version, VersionData};
 use crate::store::{Purge, Store};
 use crate::time::ClusterTime;
 use crate::values::{CorruptFile, ValueReader};
-use std::sync::Arc;
 
 /// The highest revision. etcd's API carries revisions as signed numbers.
 const REVISION_MAX: u64 = i64::MAX as u64;
@@ -53,16 +52,16 @@ impl Store {
     pub fn delete_unreadable_keys(&mut self) -> Option<Vec<Bytes>> {
         self.verify_values().err()?;
         let mut reader = ValueReader::default();
-        let mut is_lost = |version: &Version| self.item_of(version, &mut reader).is_err();
-        let lost = self.mvcc.index().iter().filter(|(_, newest)| is_lost(newest));
-        let keys: Vec<Key> = lost.map(|(key, _)| key.clone()).collect();
+        let is_lost = |newest: &Version<'_>| self.item_of(*newest, &mut reader).is_err();
+        let lost = self.mvcc.all_newest().filter(is_lost);
+        let keys: Vec<Bytes> = lost.map(|newest| newest.key.to_bytes()).collect();
         for key in &keys {
-            self.write_key(key.clone(), None, LeaseId::NONE);
+            self.write_key(key, None, LeaseId::NONE);
         }
         self.mvcc.commit();
         // The changes of the compacted revision would stay, and may have a lost value too.
         self.skip_to(self.revision().next());
-        Some(keys.iter().map(Key::to_bytes).collect())
+        Some(keys)
     }
 
     /// Advances to the later `revision` without any change, and compacts there. No journal can
@@ -79,25 +78,25 @@ impl Store {
 
     /// Every version and delete that a read or a watch can still see, in the order of writing.
     ///
-    /// Sorts the versions from before the compacted revision, which takes 16 bytes for each. A
+    /// Sorts the versions from before the compacted revision, which takes 40 bytes for each. A
     /// version whose value is in a corrupt file gives an error.
     pub fn versions(&self) -> impl Iterator<Item = Result<Item, CorruptFile>> {
         let compacted = self.compact_revision();
-        let history = move |from| self.mvcc.history().iter_from(&from).map(|(_, change)| change);
+        let history = self.mvcc.history();
         let base = || {
-            let newest = self.mvcc.index().iter().map(|(_, newest)| newest);
-            let replaced = history(Position::after(compacted)).flat_map(|change| &change.previous);
-            newest
-                .chain(replaced)
+            let later = history.iter_from(Position::after(compacted));
+            self.mvcc
+                .all_newest()
+                .chain(later.filter_map(|change| change.previous))
                 .filter(|version| version.is_live() && version.position.revision < compacted)
         };
         // The copy of the revision saves most comparisons a cache miss.
-        let mut sorted: Vec<(Revision, &Version)> = Vec::with_capacity(base().count());
-        sorted.extend(base().map(|version| (version.position.revision, &**version)));
+        let mut sorted: Vec<(Revision, Version<'_>)> = Vec::with_capacity(base().count());
+        sorted.extend(base().map(|version| (version.position.revision, version)));
         sorted.sort_unstable_by_key(|&(revision, version)| {
-            (revision, &version.position.sub, &version.key)
+            (revision, &version.data.position.sub, version.key.as_bytes())
         });
-        let changes = history(Position::start_of(compacted)).map(|change| &*change.new);
+        let changes = history.iter_from(Position::start_of(compacted)).map(|change| change.new);
         let mut reader = ValueReader::default();
         sorted
             .into_iter()
@@ -151,14 +150,12 @@ impl Import {
         }
         let position = self.next.max(Position::start_of(mod_revision));
         self.next = position.next();
-        let key = Key::new(&key);
         let value = value.map(|bytes| self.store.values.intern(bytes.into()));
         let lease = lease.unwrap_or(LeaseId::NONE);
         let stamp = Stamp::default();
-        let new =
-            Arc::new(Version { key, value, position, create_revision, version, lease, stamp });
+        let data = VersionData { value, position, create_revision, version, lease, stamp };
         self.store.mvcc.restore_revision(mod_revision);
-        self.store.restore_change(new, ClusterTime::default())
+        self.store.restore_change(&key, data, ClusterTime::default())
     }
 
     /// The store so far, for [`Values::spill`](crate::values::Values::spill).

@@ -149,7 +149,7 @@ impl Sessions {
     /// Appends a session. Returns `false` if `client` is out of order, or if the session should
     /// have been evicted.
     pub(crate) fn push(&mut self, client: ClientId, response: CachedResponse) -> bool {
-        let follows = self.by_client.last_key().is_none_or(|last| *last < client);
+        let follows = self.by_client.last().is_none_or(|(last, _)| *last < client);
         let belongs = follows && response.last_used > self.evicted_up_to;
         if belongs {
             self.by_client.insert(client, response);

@@ -12,7 +12,7 @@ use crate::store::auth::Auth;
 use crate::store::lease::{Lease, LeaseClock, Leases};
 use crate::store::mvcc::Mvcc;
 use crate::store::session::{CachedResponse, Sessions};
-use crate::store::version::{Position, Version};
+use crate::store::version::{OwnedVersion, Position, Version, VersionData};
 use crate::store::{Capacity, Purge, Store};
 use crate::time::{ClusterTime, UnixTime};
 use crate::values::{self, CorruptFile, ValueId, ValueReader, Values};
@@ -49,13 +49,13 @@ pub(crate) struct Header {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Part {
     /// The base version of a key that has not changed since. In key order.
-    Key(Arc<Version>),
+    Key(OwnedVersion),
     /// A change at the compacted revision or later. In history order.
     Change {
-        new: Arc<Version>,
+        new: OwnedVersion,
         time: ClusterTime,
         /// The base version that it replaced, if any.
-        base: Option<Arc<Version>>,
+        base: Option<OwnedVersion>,
     },
     /// A lease without an owner. In ID order.
     Lease(LeaseId, Lease),
@@ -111,28 +111,28 @@ impl Part {
     pub(crate) fn intern_values(&mut self, values: &mut Values) -> bool {
         self.versions_mut().all(|version| {
             let is_valid = version.handle().is_none();
-            let value = &mut Arc::make_mut(version).value;
+            let value = &mut version.value;
             *value = value.take().map(|value| values.intern(value));
             is_valid
         })
     }
 
-    fn versions(&self) -> impl Iterator<Item = &Version> {
+    fn versions(&self) -> impl Iterator<Item = Version<'_>> {
         let (first, second) = match self {
-            Self::Key(version) => (Some(&**version), None),
-            Self::Change { new, base, .. } => (Some(&**new), base.as_deref()),
+            Self::Key(version) => (Some(version), None),
+            Self::Change { new, base, .. } => (Some(new), base.as_ref()),
             _ => (None, None),
         };
-        first.into_iter().chain(second)
+        first.into_iter().chain(second).map(OwnedVersion::view)
     }
 
-    fn versions_mut(&mut self) -> impl Iterator<Item = &mut Arc<Version>> {
+    fn versions_mut(&mut self) -> impl Iterator<Item = &mut VersionData> {
         let (first, second) = match self {
             Self::Key(version) => (Some(version), None),
             Self::Change { new, base, .. } => (Some(new), base.as_mut()),
             _ => (None, None),
         };
-        first.into_iter().chain(second)
+        first.into_iter().chain(second).map(|version| &mut version.data)
     }
 }
 
@@ -142,7 +142,8 @@ pub(crate) struct Stored(pub(crate) Part);
 impl Stored {
     /// The length of its encoding once its handles are replaced with their values.
     pub(crate) fn inlined_length(&self) -> usize {
-        self.0.versions().filter_map(Version::handle).fold(binary::length(self), |sum, handle| {
+        let handles = self.0.versions().filter_map(|version| version.handle());
+        handles.fold(binary::length(self), |sum, handle| {
             sum - binary::length(&handle) + binary::length(&handle.length) + handle.len()
         })
     }
@@ -150,7 +151,7 @@ impl Stored {
 
 impl Serialize for Stored {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let stamps = || self.0.versions().map(|version| &version.stamp);
+        let stamps = || self.0.versions().map(|version| &version.data.stamp);
         let count =
             if stamps().all(|stamp| *stamp == Stamp::default()) { 0 } else { stamps().count() };
         let mut fields = serializer.serialize_tuple(1 + count)?;
@@ -203,10 +204,8 @@ impl Store {
         cursor: &Cursor,
     ) -> impl Iterator<Item = (Cursor, Option<Part>)> + use<'_> {
         let compacted = self.compact_revision();
-        let is_base = move |version: &&Arc<Version>| {
-            version.is_live() && version.position.revision < compacted
-        };
-        let index = self.mvcc.index();
+        let is_base =
+            move |version: &Version<'_>| version.is_live() && version.position.revision < compacted;
         let history = self.mvcc.history();
 
         let capacity = self.capacity.filter(|_| *cursor == Cursor::Start);
@@ -235,26 +234,28 @@ impl Store {
             .skip(passed)
             .map(|alarm| (Cursor::Alarm(alarm), Some(Part::Alarm(alarm))));
         let keys = match cursor {
-            Cursor::Key(last) => Some(index.iter_after(Some(last))),
-            _ if cursor.precedes_keys() => Some(index.iter()),
+            Cursor::Key(last) => Some(self.mvcc.newest_after(Some(last))),
+            _ if cursor.precedes_keys() => Some(self.mvcc.newest_after(None)),
             _ => None,
         };
-        let keys = keys.into_iter().flatten().map(move |(key, newest)| {
-            (Cursor::Key(key.clone()), Some(newest).filter(is_base).cloned().map(Part::Key))
+        let keys = keys.into_iter().flatten().map(move |newest| {
+            let version = OwnedVersion::from(newest);
+            (Cursor::Key(version.key.clone()), is_base(&newest).then_some(Part::Key(version)))
         });
 
         let changes = match cursor {
-            Cursor::Change(last) => Some(history.iter_after(Some(last))),
+            Cursor::Change(last) => Some(history.iter_from(last.next())),
             _ if cursor.precedes_keys() || matches!(cursor, Cursor::Key(_)) => {
-                Some(history.iter_from(&Position::start_of(compacted)))
+                Some(history.iter_from(Position::start_of(compacted)))
             }
             _ => None,
         };
-        let changes = changes.into_iter().flatten().map(move |(position, change)| {
-            let replaced = change.previous.as_ref().filter(|_| position.revision > compacted);
-            let new = change.new.clone();
-            let base = replaced.filter(is_base).cloned();
-            (Cursor::Change(*position), Some(Part::Change { new, time: change.time, base }))
+        let changes = changes.into_iter().flatten().map(move |change| {
+            let position = change.position();
+            let replaced = change.previous.filter(|_| position.revision > compacted);
+            let base = replaced.filter(is_base).map(OwnedVersion::from);
+            let part = Part::Change { new: change.new.into(), time: change.time, base };
+            (Cursor::Change(position), Some(part))
         });
 
         let leases = match cursor {
@@ -301,7 +302,7 @@ impl Store {
     /// consecutive values of `round` cover all. `round` does not affect the result for an intact
     /// store.
     pub fn state_hash(&self, round: u64) -> u32 {
-        let append = |version: &Version, block: &mut Vec<u8>| {
+        let append = |version: Version<'_>, block: &mut Vec<u8>| {
             let value = version.value.as_ref().map(|value| {
                 let is_due = u64::from(value.checksum()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS;
                 let values = &self.values;
@@ -327,10 +328,12 @@ impl Store {
         let mut block = binary::encode(&[], &self.header());
         for part in self.parts() {
             match part {
-                Part::Key(version) => append(&version, &mut block),
+                Part::Key(version) => append(version.view(), &mut block),
                 Part::Change { new, time, base } => {
                     binary::append(&time, &mut block);
-                    base.iter().chain([&new]).for_each(|version| append(version, &mut block));
+                    base.iter()
+                        .chain([&new])
+                        .for_each(|version| append(version.view(), &mut block));
                 }
                 Part::Auth(mut auth) => {
                     auth.withhold_token_key();
@@ -348,17 +351,21 @@ impl Store {
 
     /// A high estimate of how long [`Store::state_hash`] takes.
     pub(crate) fn hash_time(&self) -> Duration {
-        let versions = (self.mvcc.index().len() + self.mvcc.history().len()) as u64;
+        let versions = (self.mvcc.index_len() + self.mvcc.history().len()) as u64;
         let bytes = self.footprint().index_bytes() + self.values().cached_bytes();
         Duration::from_micros(versions + bytes / SCRUB_ROUNDS / HASHED_BYTES_PER_US)
     }
 
     /// Replays a change. Returns `false` if it is invalid; the store must then be discarded.
-    pub(super) fn restore_change(&mut self, new: Arc<Version>, time: ClusterTime) -> bool {
-        let lease = new.lease;
-        let Ok((key, replaced)) = self.mvcc.restore_change(new, time) else { return false };
-        self.leases.move_key(&key, replaced.map_or(LeaseId::NONE, |old| old.lease), lease);
-        true
+    pub(super) fn restore_change(
+        &mut self,
+        key: &[u8],
+        data: VersionData,
+        time: ClusterTime,
+    ) -> bool {
+        let lease = data.lease;
+        let written = self.mvcc.restore_change(key, data, time);
+        written.map(|written| self.leases.move_key(key, &written, lease)).is_some()
     }
 
     fn parts(&self) -> impl Iterator<Item = Part> {
@@ -424,7 +431,7 @@ impl Builder {
     /// Adds the next part. Returns `false` if it is invalid or out of order.
     pub(crate) fn push(&mut self, mut part: Part) -> bool {
         if let Some(until) = &mut self.handles_until {
-            let handles = part.versions().filter_map(Version::handle);
+            let handles = part.versions().filter_map(|version| version.handle());
             *until = handles.map(|handle| handle.id.saturating_add(1)).fold(*until, ValueId::max);
         } else if !part.intern_values(&mut self.store.values) {
             return false;
@@ -436,7 +443,7 @@ impl Builder {
             Part::Provenance(_) => Cursor::Provenance,
             Part::Alarm(alarm) => Cursor::Alarm(*alarm),
             Part::Key(version) => Cursor::Key(version.key.clone()),
-            Part::Change { new, .. } => Cursor::Change(new.position),
+            Part::Change { new, .. } => Cursor::Change(new.data.position),
             Part::Lease(id, _) | Part::OwnedLease(id, ..) => Cursor::Lease(*id),
             Part::Session(client, _) => Cursor::Session(*client),
             Part::Auth(_) => Cursor::Auth,
@@ -463,10 +470,10 @@ impl Builder {
             Part::Alarm(alarm) => self.store.raise(alarm).is_ok(),
             Part::Key(version) => self.push_base(version),
             Part::Change { new, time, base } => {
-                let is_after_base = new.position.revision > self.store.compact_revision();
-                let is_valid = |base: &Version| is_after_base && base.key == new.key;
+                let is_after_base = new.data.position.revision > self.store.compact_revision();
+                let is_valid = |base: &OwnedVersion| is_after_base && base.key == new.key;
                 base.is_none_or(|base| is_valid(&base) && self.push_base(base))
-                    && self.store.restore_change(new, time)
+                    && self.store.restore_change(new.key.as_bytes(), new.data, time)
             }
             Part::Lease(id, lease) => {
                 self.store.leases.insert(id, lease);
@@ -481,7 +488,7 @@ impl Builder {
                 self.store.sessions.push(client, CachedResponse { user, ..cached })
             }
             Part::Claim(key, id) => {
-                let key = self.store.mvcc.get(key.as_bytes()).map(|current| current.key.clone());
+                let key = self.store.mvcc.get(key.as_bytes()).map(|current| current.key.to_key());
                 key.map(|key| self.store.claims.insert(key, id)).is_some()
             }
             Part::Auth(auth) => {
@@ -504,15 +511,16 @@ impl Builder {
                 return false;
             };
             let author = Option::map(author, |author| self.store.stamps.share(author));
-            (Arc::make_mut(version).stamp, stamps) = (Stamp { time, author }, rest);
+            (version.stamp, stamps) = (Stamp { time, author }, rest);
         }
         let has_stamp = part.versions().any(|version| version.stamp != Stamp::default());
         has_stamp && stamps.is_empty() && self.push(part)
     }
 
-    fn push_base(&mut self, version: Arc<Version>) -> bool {
-        self.store.leases.move_key(&version.key, LeaseId::NONE, version.lease);
-        self.store.mvcc.restore_base(version)
+    fn push_base(&mut self, OwnedVersion { key, data }: OwnedVersion) -> bool {
+        let lease = data.lease;
+        let written = self.store.mvcc.restore_base(key.as_bytes(), data);
+        written.map(|written| self.store.leases.move_key(key.as_bytes(), &written, lease)).is_some()
     }
 
     /// Whether the parts so far [precede the keys](Cursor::precedes_keys).

@@ -101,8 +101,9 @@ fn every_retained_revision_is_readable_and_compaction_frees_the_rest() {
     fixture.txn(delete(all())).unwrap();
     fixture.write(Write::Compact { revision: Revision(6) }).unwrap();
     fixture.collect_all();
-    assert!(fixture.store.mvcc.index().is_empty());
-    assert!(fixture.store.mvcc.history().iter().all(|(_, change)| change.previous.is_none()));
+    assert_eq!(fixture.store.mvcc.index_len(), 0);
+    let mut changes = fixture.store.mvcc.history().iter_from(Default::default());
+    assert!(changes.all(|change| change.previous.is_none()));
 }
 
 #[test]
@@ -335,7 +336,7 @@ fn a_value_counts_for_the_block_that_holds_it() {
     for (length, counted) in [(900, 900), (4_080, 4_080), (4_081, 5_104), (1 << 20, 1 << 20)] {
         let mut fixture = Fixture::default();
         fixture.txn(put("a", &"x".repeat(length))).unwrap();
-        assert_eq!(fixture.store.footprint().used_bytes(), 417 + counted);
+        assert_eq!(fixture.store.footprint().used_bytes(), 322 + counted);
     }
 }
 

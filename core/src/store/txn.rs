@@ -5,8 +5,8 @@
 //! The other nodes never evaluate the reads, and sessions and peer messages carry no values.
 
 use crate::api::{
-    Compare, Delete, Failure, Item, Key, KeyRange, OVERLAP_MAX, Op, OpResult, Put, Range, Target,
-    Txn, TxnOutcome, TxnResult,
+    Compare, Delete, Failure, Item, KeyRange, OVERLAP_MAX, Op, OpResult, Put, Range, Target, Txn,
+    TxnOutcome, TxnResult,
 };
 use crate::bytes::Bytes;
 use crate::error::Error;
@@ -17,7 +17,6 @@ use crate::store::comparison::Comparisons;
 use crate::store::version::{Change, Position, Version};
 use crate::values::{CorruptFile, ValueId};
 use std::borrow::Cow;
-use std::sync::Arc;
 
 /// The ranges of one transaction may take the [work](WorkBudget) of [`OVERLAP_MAX`] scans of the
 /// store, and this much more. That bounds how long a job keeps its thread and its clone of the
@@ -151,17 +150,16 @@ impl Store {
             self.values.cache_compared(std::mem::take(&mut plan.loaded));
         }
         let mut replaced = 0;
-        let unlimited = &mut WorkBudget::new(usize::MAX);
         self.check_plan(&plan)?;
         if let Some(key) = txn.key_to_create() {
-            self.claims.remove(&Key::new(key));
+            self.claims.remove(key);
         }
         for op in &*plan.operations {
             match op {
                 Op::Claim { key, id } => {
                     if let Some(current) = self.mvcc.get(key) {
                         let id = if id.0 == 0 { ClaimId(index.0) } else { *id };
-                        self.claims.insert(current.key.clone(), id);
+                        self.claims.insert(current.key.to_key(), id);
                     }
                 }
                 Op::Put(put) => {
@@ -176,19 +174,9 @@ impl Store {
                     };
                     let lease = lease.unwrap_or(LeaseId::NONE);
                     let value = Some(value.unwrap_or_else(|| Bytes::new().into()));
-                    replaced += u64::from(self.write_key(Key::new(&put.key), value, lease));
+                    replaced += u64::from(self.write_key(&put.key, value, lease));
                 }
-                Op::Delete(delete) => {
-                    let mut keys = Vec::new();
-                    let mvcc = &self.mvcc;
-                    let visit = |version: &Arc<Version>| keys.push(version.key.clone());
-                    mvcc.scan(&delete.keys, mvcc.head(), unlimited, visit)
-                        .expect("the budget is unlimited");
-                    replaced += keys.len() as u64;
-                    for key in keys {
-                        self.write_key(key, None, LeaseId::NONE);
-                    }
-                }
+                Op::Delete(delete) => replaced += self.delete_keys(&delete.keys),
                 Op::Range(_) | Op::Txn(_) => {}
             }
         }
@@ -200,6 +188,25 @@ impl Store {
             replaced,
             conflict: plan.conflict,
         })
+    }
+
+    /// Deletes the keys in `range`, and returns their number.
+    fn delete_keys(&mut self, range: &KeyRange) -> u64 {
+        if let KeyRange::Key(key) = range {
+            let exists = self.mvcc.get(key).is_some();
+            return u64::from(exists && self.write_key(key, None, LeaseId::NONE));
+        }
+        // A clone keeps the keys readable meanwhile. A list of them all would take much more
+        // memory.
+        let before = self.mvcc.clone();
+        let mut count = 0;
+        let delete = |version: Version<'_>| {
+            count += u64::from(self.write_key(&version.key, None, LeaseId::NONE));
+        };
+        before
+            .scan(range, before.head(), &mut WorkBudget::new(usize::MAX), delete)
+            .expect("the budget is unlimited");
+        count
     }
 
     /// Charges `budget` for the most keys that applying `txn` can visit, and checks that it may
@@ -314,7 +321,7 @@ impl Store {
                     if put.previous {
                         check_intact(before)?;
                         budget.spend_bytes(put.key.len())?;
-                        let change = self.mvcc.history().get(&replay.position);
+                        let change = self.mvcc.history().get(replay.position);
                         // A retry with a forged digest can differ from what was executed.
                         let change =
                             change.filter(|change| change.new.key.as_bytes() == &put.key[..]);
@@ -349,7 +356,7 @@ impl Store {
     /// The item that `change` has replaced, if there is one and the result keeps it.
     fn previous_item(
         &self,
-        change: Option<&Change>,
+        change: Option<Change<'_>>,
         budget: &mut WorkBudget,
     ) -> Result<Option<Item>, ReadError> {
         let replaced =
@@ -367,8 +374,9 @@ impl Store {
     ) -> Result<OpResult, ReadError> {
         let mut deleted = 0;
         let mut previous = Vec::new();
-        for (position, change) in self.mvcc.history().iter_from(&replay.position) {
-            let is_own = replay.changed && *position == replay.position && !change.new.is_live();
+        for change in self.mvcc.history().iter_from(replay.position) {
+            let position = change.position();
+            let is_own = replay.changed && position == replay.position && !change.new.is_live();
             if !is_own || !delete.keys.contains(change.new.key.as_bytes()) {
                 break;
             }

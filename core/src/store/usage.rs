@@ -1,6 +1,6 @@
 //! Adds up the keys, bytes and recent writes of each folder under a prefix.
 
-use crate::api::{Key, PrefixUsage, Usage};
+use crate::api::{PrefixUsage, Usage};
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Limit;
@@ -30,8 +30,9 @@ impl Store {
             parts.truncate(limits.list_keys_max);
         };
         budget.spend_bytes(prefix.len())?;
-        let keys = self.mvcc.index().iter_from(&Key::new(prefix));
-        for (key, newest) in keys.take_while(|(key, _)| key.as_bytes().starts_with(prefix)) {
+        let keys = self.mvcc.newest_from(prefix);
+        for newest in keys.take_while(|newest| newest.key.starts_with(prefix)) {
+            let key = newest.key;
             let usage = self.usage_of(newest, since, budget)?;
             if usage.keys + usage.writes == 0 {
                 continue;
@@ -45,7 +46,7 @@ impl Store {
             if parts.len() >= 2 * limits.list_keys_max {
                 keep_heaviest(&mut parts);
             }
-            // The name shares the key's memory. A copy of a long prefix for each part would not.
+            // The name shares the memory of a long key. A copy for each part would not.
             parts.push(PrefixUsage { prefix: key.to_bytes().slice(0..name.len()), ..usage });
             count += 1;
         }
@@ -56,7 +57,7 @@ impl Store {
     /// Measures the key whose newest version or tombstone is `newest`.
     fn usage_of(
         &self,
-        newest: &Version,
+        newest: Version<'_>,
         since: UnixTime,
         budget: &mut WorkBudget,
     ) -> Result<PrefixUsage, ReadError> {
@@ -69,7 +70,7 @@ impl Store {
                 limit => key_bytes(limit, newest.key.as_bytes().len(), newest.value_bytes()),
             };
         }
-        let is_recent = |version: &&Version| {
+        let is_recent = |version: &Version<'_>| {
             version.stamp.time > since && version.position.revision > self.compact_revision()
         };
         let mut next = Some(newest);
@@ -77,7 +78,7 @@ impl Store {
             budget.spend(1)?;
             usage.writes += 1;
             usage.written_bytes += version.data_bytes() as u64;
-            next = self.mvcc.previous(version).map(|previous| &**previous);
+            next = self.mvcc.previous(version);
         }
         Ok(usage)
     }

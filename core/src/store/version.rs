@@ -1,6 +1,6 @@
 //! A version of a key, its position in the history, and the change that wrote it.
 
-use crate::api::{Item, Key, Stamp};
+use crate::api::{Item, Key, KeyRef, Stamp};
 use crate::bytes::{Bytes, allocated};
 use crate::collections::cow_map::Summary;
 use crate::config::SMALL_BYTES_MAX;
@@ -8,7 +8,7 @@ use crate::id::{LeaseId, Revision};
 use crate::time::ClusterTime;
 use crate::values::{CorruptFile, Handle, Value, ValueReader, Values};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::ops::Deref;
 
 /// The approximate memory of a version apart from its key and value, in bytes.
 pub(super) const VERSION_OVERHEAD_BYTES: usize = 160;
@@ -52,10 +52,10 @@ impl Position {
     }
 }
 
-/// One version of a key, or a tombstone.
+/// A version of a key or a tombstone, without the key. The index and the history keep the keys
+/// apart, because that makes them faster to search.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Version {
-    pub(crate) key: Key,
+pub(crate) struct VersionData {
     /// `None` in a tombstone, whose remaining fields are zero except for `position`.
     #[serde(with = "crate::values::encoding")]
     pub(crate) value: Option<Value>,
@@ -70,7 +70,13 @@ pub(crate) struct Version {
     pub(crate) stamp: Stamp,
 }
 
-impl Version {
+/// The one copy of a version, which the index and up to two changes share.
+///
+/// Copies in the index's leaves and in each change would save an allocation, but no time, and a
+/// change would take a third more memory.
+pub(crate) type SharedVersion = triomphe::Arc<VersionData>;
+
+impl VersionData {
     pub(crate) fn is_live(&self) -> bool {
         self.value.is_some()
     }
@@ -83,48 +89,19 @@ impl Version {
     /// Replaces its handle with the bytes, so that it can be encoded for other nodes. Blocks if
     /// they are cold.
     pub(crate) fn inline_value(
-        self: &mut Arc<Self>,
+        &mut self,
         values: &Values,
         reader: &mut ValueReader,
     ) -> Result<(), CorruptFile> {
         if let Some(value @ Value::Stored(handle)) = &self.value {
             let bytes = values.read(value, reader)?;
-            let checksum = handle.checksum;
-            Arc::make_mut(self).value = Some(Value::Inline { bytes, checksum });
+            self.value = Some(Value::Inline { bytes, checksum: handle.checksum });
         }
         Ok(())
     }
 
-    /// The version as an item that has `value`.
-    pub(crate) fn item_with(&self, value: Option<Bytes>) -> Item {
-        Item {
-            key: self.key.to_bytes(),
-            value,
-            create_revision: self.create_revision,
-            mod_revision: self.position.revision,
-            version: self.version,
-            lease: Some(self.lease).filter(|lease| *lease != LeaseId::NONE),
-        }
-    }
-
-    /// The length of the key and the value in bytes.
-    pub(crate) fn data_bytes(&self) -> usize {
-        self.key.as_bytes().len() + self.value_bytes()
-    }
-
     pub(crate) fn value_bytes(&self) -> usize {
         self.value.as_ref().map_or(0, Value::len)
-    }
-
-    /// The [size](Item::size) of its item.
-    pub(crate) fn item_size(&self) -> usize {
-        Item::FIELD_BYTES + self.data_bytes()
-    }
-
-    /// The approximate memory that it would take with its value.
-    pub(crate) fn size(&self) -> usize {
-        let key_bytes = self.key.as_bytes().len();
-        VERSION_OVERHEAD_BYTES + allocated(key_bytes) + allocated(self.value_bytes())
     }
 
     /// The part of its [size](Version::size) that needs no memory once it is flushed.
@@ -139,29 +116,125 @@ impl Version {
     }
 }
 
-/// A put or a delete in the history.
-#[derive(Clone, Debug)]
-pub(crate) struct Change {
-    pub(crate) new: Arc<Version>,
-    /// The version or tombstone that `new` replaced, until it is garbage collected.
-    pub(crate) previous: Option<Arc<Version>>,
-    /// When the change was proposed, for retention by age.
-    pub(crate) time: ClusterTime,
-    /// `Mvcc::freeable_total` before this change.
-    pub(super) freeable_before: u64,
-    /// `Mvcc::large_total` before this change.
-    pub(super) large_before: u64,
+/// One version of a key, or a tombstone, in the index or in the history.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Version<'a> {
+    pub(crate) key: KeyRef<'a>,
+    pub(crate) data: &'a VersionData,
 }
 
-impl Change {
+impl Deref for Version<'_> {
+    type Target = VersionData;
+
+    fn deref(&self) -> &VersionData {
+        self.data
+    }
+}
+
+impl<'a> From<(KeyRef<'a>, &'a SharedVersion)> for Version<'a> {
+    fn from((key, data): (KeyRef<'a>, &'a SharedVersion)) -> Self {
+        Self { key, data }
+    }
+}
+
+impl Version<'_> {
+    /// The version as an item that has `value`.
+    pub(crate) fn item_with(self, value: Option<Bytes>) -> Item {
+        Item {
+            key: self.key.to_bytes(),
+            value,
+            create_revision: self.create_revision,
+            mod_revision: self.position.revision,
+            version: self.version,
+            lease: Some(self.lease).filter(|lease| *lease != LeaseId::NONE),
+        }
+    }
+
+    /// The length of the key and the value in bytes.
+    pub(crate) fn data_bytes(self) -> usize {
+        self.key.len() + self.value_bytes()
+    }
+
+    /// The [size](Item::size) of its item.
+    pub(crate) fn item_size(self) -> usize {
+        Item::FIELD_BYTES + self.data_bytes()
+    }
+
+    /// The approximate memory that it would take with its value.
+    #[inline]
+    pub(crate) fn size(self) -> usize {
+        VERSION_OVERHEAD_BYTES + allocated(self.key.len()) + allocated(self.value_bytes())
+    }
+}
+
+/// A version outside the store, as in a snapshot. It has the same encoding as a [`Version`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct OwnedVersion {
+    pub(crate) key: Key,
+    pub(crate) data: VersionData,
+}
+
+impl OwnedVersion {
+    pub(crate) fn view(&self) -> Version<'_> {
+        Version { key: (&self.key).into(), data: &self.data }
+    }
+}
+
+impl From<Version<'_>> for OwnedVersion {
+    fn from(Version { key, data }: Version<'_>) -> Self {
+        Self { key: key.to_key(), data: data.clone() }
+    }
+}
+
+/// What a new version means for the tables that refer to its key.
+#[derive(Debug)]
+pub(crate) struct Written {
+    /// The index's copy of the key, if others can share that.
+    pub(super) shared_key: Option<Key>,
+    /// The lease of the version that it has replaced, or `None` if the key did not exist.
+    pub(crate) old_lease: Option<LeaseId>,
+}
+
+impl Written {
+    /// The copy of the written `key` that another table should keep.
+    pub(crate) fn key<'a>(&'a self, key: &'a [u8]) -> KeyRef<'a> {
+        self.shared_key.as_ref().map_or(KeyRef::Borrowed(key), KeyRef::from)
+    }
+}
+
+/// A put or a delete in the history.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Change<'a> {
+    pub(crate) new: Version<'a>,
+    /// The version or tombstone that `new` replaced, until it is garbage collected.
+    pub(crate) previous: Option<Version<'a>>,
+    /// When the change was proposed, for retention by age.
+    pub(crate) time: ClusterTime,
+    pub(super) totals_before: Totals,
+}
+
+/// Running totals over all changes, in bytes. Only the difference between two has a meaning.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Totals {
+    /// What a compaction to the current revision frees.
+    pub(super) freeable: u64,
+    /// The part of that which is large values.
+    pub(super) large: u64,
+}
+
+impl<'a> Change<'a> {
+    pub(crate) fn position(&self) -> Position {
+        self.new.position
+    }
+
     /// The key's version before the change, if the key existed.
-    pub(crate) fn replaced(&self) -> Option<&Version> {
-        self.previous.as_deref().filter(|old| old.is_live())
+    pub(crate) fn replaced(self) -> Option<Version<'a>> {
+        self.previous.filter(|old| old.is_live())
     }
 
     /// The part of the [garbage](Change::garbage_bytes) that is a large value.
     pub(super) fn large_bytes(&self) -> usize {
-        self.replaced().map_or(0, Version::large_bytes)
+        self.replaced().map_or(0, |old| old.large_bytes())
     }
 
     /// The large value that this change has replaced, if any, and the revision at which that
@@ -181,7 +254,7 @@ impl Change {
     }
 
     pub(super) fn creates_or_deletes(&self) -> bool {
-        self.new.is_live() != self.previous.as_ref().is_some_and(|old| old.is_live())
+        self.new.is_live() != self.replaced().is_some()
     }
 
     /// The memory that compacting this change frees.
@@ -192,6 +265,12 @@ impl Change {
     /// The memory of the history entry and of its tombstone, if it has one.
     pub(super) fn own_bytes(&self) -> usize {
         CHANGE_BYTES + if self.new.is_live() { 0 } else { self.new.size() }
+    }
+
+    /// A delete restarts the numbering, so the version after a tombstone is a landmark too.
+    pub(super) fn is_landmark(&self) -> bool {
+        let is_recreated = self.previous.is_some_and(|old| !old.is_live());
+        is_recreated || (self.new.is_live() && self.new.version.is_multiple_of(LANDMARK_INTERVAL))
     }
 }
 
@@ -208,8 +287,8 @@ pub(crate) struct Subtree {
     pub(super) newest: Position,
 }
 
-impl Summary<Arc<Version>> for Subtree {
-    fn of(version: &Arc<Version>) -> Self {
+impl Summary<SharedVersion> for Subtree {
+    fn of(version: &SharedVersion) -> Self {
         Self { entries: 1, live: usize::from(version.is_live()), newest: version.position }
     }
 
@@ -220,20 +299,5 @@ impl Summary<Arc<Version>> for Subtree {
 
     fn minus(self, part: Self) -> Self {
         Self { entries: self.entries - part.entries, live: self.live - part.live, ..self }
-    }
-}
-
-impl Change {
-    /// A delete restarts the numbering, so the version after a tombstone is a landmark too.
-    pub(super) fn is_landmark(&self) -> bool {
-        let is_recreated = self.previous.as_ref().is_some_and(|old| !old.is_live());
-        is_recreated || (self.new.is_live() && self.new.version.is_multiple_of(LANDMARK_INTERVAL))
-    }
-}
-
-impl Version {
-    /// The work of visiting this version and comparing its key.
-    pub(crate) fn work(&self) -> usize {
-        self.key.work()
     }
 }

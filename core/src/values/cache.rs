@@ -1,7 +1,7 @@
 //! The values that are in memory: all dirty ones, and as many clean ones as there is room for.
 
 use crate::bytes::{Bytes, allocated};
-use crate::collections::cow_map::CowMap;
+use crate::collections::sparse_array::SparseArray;
 use crate::values::value::ValueId;
 
 /// The memory of a value apart from its bytes: its slot in the map, and the allocation's header.
@@ -15,7 +15,7 @@ pub(super) fn memory_of(bytes: &Bytes) -> u64 {
 /// Values by their numbers. All sizes are of their memory, in bytes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cache {
-    values: CowMap<ValueId, Bytes>,
+    values: SparseArray<Bytes>,
     /// The values from this number on are dirty, and cannot be evicted.
     first_dirty: ValueId,
     bytes: u64,
@@ -42,12 +42,12 @@ impl Cache {
 
     #[inline]
     pub(super) fn get(&self, id: ValueId) -> Option<&Bytes> {
-        self.values.get(&id)
+        self.values.get(id)
     }
 
     /// The number and the length of each dirty value, in ascending order.
     pub(super) fn dirty_lengths(&self) -> impl Iterator<Item = (ValueId, usize)> {
-        self.values.iter_from(&self.first_dirty).map(|(id, bytes)| (*id, bytes.len()))
+        self.values.iter_from(self.first_dirty).map(|(id, bytes)| (id, bytes.len()))
     }
 
     /// Adds a new value, whose number is above all others.
@@ -62,13 +62,13 @@ impl Cache {
     /// Adds a value that has been read from its file.
     pub(super) fn insert_clean(&mut self, id: ValueId, bytes: Bytes) {
         let memory = memory_of(&bytes);
-        if id < self.first_dirty && self.values.insert(id, bytes).is_none() {
+        if id < self.first_dirty && self.values.insert(id, bytes) {
             self.bytes += memory;
         }
     }
 
     pub(super) fn remove(&mut self, id: ValueId) {
-        let Some(bytes) = self.values.remove(&id) else { return };
+        let Some(bytes) = self.values.remove(id) else { return };
         let memory = memory_of(&bytes);
         self.bytes -= memory;
         if id >= self.first_dirty {
@@ -80,7 +80,7 @@ impl Cache {
     pub(super) fn mark_clean_until(&mut self, until: ValueId) {
         if until > self.first_dirty {
             self.first_dirty = until;
-            let dirty = self.values.iter_from(&until);
+            let dirty = self.values.iter_from(until);
             self.dirty_bytes = dirty.map(|(_, bytes)| memory_of(bytes)).sum();
         }
     }
@@ -103,7 +103,7 @@ impl Cache {
     }
 
     fn first_clean_from(&self, first: ValueId) -> Option<ValueId> {
-        let (id, _) = self.values.iter_from(&first).next()?;
-        (*id < self.first_dirty).then_some(*id)
+        let (id, _) = self.values.iter_from(first).next()?;
+        (id < self.first_dirty).then_some(id)
     }
 }

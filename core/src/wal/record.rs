@@ -70,7 +70,9 @@ pub(crate) fn encode(
     synced: u64,
     prev_crc: u32,
 ) -> (Vec<u8>, u32) {
-    let mut record = Vec::with_capacity(HEADER_BYTES + binary::length(body) + ALIGN);
+    // A driver pads the record to the end of a page, and would otherwise have to copy it.
+    const PAGE_BYTES: usize = 4 << 10;
+    let mut record = Vec::with_capacity(HEADER_BYTES + binary::length(body) + ALIGN + PAGE_BYTES);
     record.resize(HEADER_BYTES, 0);
     binary::append(body, &mut record);
     let length = u32::try_from(record.len() - HEADER_BYTES).expect("writes are below 4 GiB");

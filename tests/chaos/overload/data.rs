@@ -17,7 +17,7 @@ pub(super) const PREFIX: &str = "app/";
 pub(super) const LEASE: i64 = 1 << 40;
 
 /// What the quota counts for a key apart from its bytes.
-const KEY_OVERHEAD_BYTES: usize = 416;
+const KEY_OVERHEAD_BYTES: usize = 320;
 
 /// A nearly full store gets longer values instead of more keys than this. All writes wait while one
 /// delete is applied, and with a million keys the bystander would count that as starvation.
@@ -68,7 +68,8 @@ impl Data {
 
     /// Adapts the number of keys to the cluster's quota.
     pub(super) fn fitted_to(self, quota_bytes: u64) -> Self {
-        let key_bytes = KEY_OVERHEAD_BYTES + self.key(0).len() + self.value_bytes;
+        let length = self.key(0).len();
+        let key_bytes = KEY_OVERHEAD_BYTES + length + length.min(96) + self.value_bytes;
         let bytes = quota_bytes as usize / 10 * 9;
         let keys = KEYS_MAX.min(bytes / key_bytes);
         let padding = if keys == KEYS_MAX { bytes / keys - key_bytes } else { 0 };

@@ -7,6 +7,7 @@
 //! - A node does not apply its next entry: [`stall_of_apply`], and [`Stall::Defragmentation`].
 //! - The log waits for the holder of a clone: [`Stall::Clone`], decided in `pacing`.
 
+use crate::id::Revision;
 use crate::replica::state::State;
 use crate::replica::storage::checkpoints::Checkpoints;
 use crate::replica::storage::repairs::Repairs;
@@ -72,6 +73,9 @@ pub(super) fn stall_of_apply(
     let dirty_bytes_max = state.config.limits.values.dirty_bytes_max;
     if is_promising(checkpoints) && state.store.values().dirty_bytes() > dirty_bytes_max {
         return Some(Stall::Checkpoint);
+    }
+    if !state.store.has_garbage(Revision(u64::MAX)) {
+        return None;
     }
     // The compacted history exceeds its backlog. It goes to the journal before it is freed.
     let oldest = state.store.oldest_affordable(&state.config.limits)?;

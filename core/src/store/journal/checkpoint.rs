@@ -98,7 +98,7 @@ impl Store {
 
     fn collection(&self, room_bytes: u64) -> Collection {
         let limits = self.values.limits();
-        let versions = (self.mvcc.index().len() + self.mvcc.history().len()) as u64;
+        let versions = (self.mvcc.index_len() + self.mvcc.history().len()) as u64;
         let undo =
             self.journal.files.undo_changes(self.values.files().horizon(), self.mvcc.floor());
         let search_bytes = versions * limits.collected_bytes_per_key
@@ -219,9 +219,9 @@ impl Store {
         let (file, table) = File::create(FileKind::Journal, directory, |writer| {
             let mut records = RecordWriter::new(block_bytes);
             let mut deaths = ListWriter::new(block_bytes);
-            let changes = self.mvcc.history().iter_from(&Position::after(after));
-            for (_, change) in changes.take_while(|(position, _)| position.revision <= last) {
-                records.push(&change.new, change.time, change.replaced(), writer)?;
+            let changes = self.mvcc.history().iter_from(Position::after(after));
+            for change in changes.take_while(|change| change.position().revision <= last) {
+                records.push(change.new, change.time, change.replaced(), writer)?;
                 replayed_bytes += change.added_bytes() as u64;
                 if let Some(death @ (_, handle)) = change.death() {
                     deaths.push(&death, writer)?;

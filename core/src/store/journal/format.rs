@@ -4,12 +4,12 @@
 //! *rows* of the [tables](super::tables), and the *deaths* of large values. A search of the undo
 //! history reads only the first, and the rewrite of a value file only the last.
 
-use crate::api::{Author, Stamp};
+use crate::api::{Author, KeyRef, Stamp};
 use crate::binary;
 use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace};
 use crate::files::File;
 use crate::id::Revision;
-use crate::store::version::{Position, Version};
+use crate::store::version::{Position, Version, VersionData};
 use crate::time::{ClusterTime, UnixTime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -141,13 +141,13 @@ impl RecordWriter {
     /// replaced too, so that the undo history can show a change without a search.
     pub(super) fn push(
         &mut self,
-        new: &Version,
+        new: Version<'_>,
         time: ClusterTime,
-        replaced: Option<&Version>,
+        replaced: Option<Version<'_>>,
         writer: &mut BlockWriter<'_>,
     ) -> Result<(), NoSpace> {
         let mark = Mark { position: new.position, time: new.stamp.time };
-        let replaced = replaced.map(|old| (old, &old.stamp));
+        let replaced = replaced.map(|old| (old, &old.data.stamp));
         self.record.clear();
         binary::append(&(mark, new, &new.stamp.author, time, replaced), &mut self.record);
         binary::append(&self.record.len(), &mut self.buffer);
@@ -177,7 +177,7 @@ impl RecordWriter {
 pub(super) struct Record<'a> {
     pub(super) mark: Mark,
     pub(super) key: &'a [u8],
-    /// What follows the mark.
+    /// What follows the key.
     encoded: &'a [u8],
 }
 
@@ -189,7 +189,7 @@ impl<'a> Record<'a> {
             let (record, rest): (&[u8], _) = binary::take(content).ok_or(Corrupt)?;
             let (mark, encoded) = binary::take(record).ok_or(Corrupt)?;
             // A version starts with its key.
-            let (key, _) = binary::take(encoded).ok_or(Corrupt)?;
+            let (key, encoded) = binary::take(encoded).ok_or(Corrupt)?;
             records.push(Self { mark, key, encoded });
             content = rest;
         }
@@ -200,24 +200,33 @@ impl<'a> Record<'a> {
     pub(super) fn version(
         self,
         share: impl FnOnce(Author) -> Arc<Author>,
-    ) -> Result<(Version, ClusterTime), Corrupt> {
+    ) -> Result<(VersionData, ClusterTime), Corrupt> {
         self.decode(share).map(|(version, time, _)| (version, time))
     }
 
     /// The version, and the one that it has replaced if the key existed.
-    pub(super) fn change(self) -> Result<(Version, Option<Version>), Corrupt> {
+    pub(super) fn change(self) -> Result<(VersionData, Option<VersionData>), Corrupt> {
         let (new, _, rest) = self.decode(Arc::new)?;
-        let (replaced, _): (Option<(Version, Stamp)>, _) = binary::take(rest).ok_or(Corrupt)?;
-        Ok((new, replaced.map(|(old, stamp)| Version { stamp, ..old })))
+        let (replaced, _): (Option<(&[u8], VersionData, Stamp)>, _) =
+            binary::take(rest).ok_or(Corrupt)?;
+        Ok((new, replaced.map(|(_, old, stamp)| VersionData { stamp, ..old })))
+    }
+
+    /// One of those two, with the record's key.
+    pub(super) fn with_key<'b>(self, data: &'b VersionData) -> Version<'b>
+    where
+        'a: 'b,
+    {
+        Version { key: KeyRef::Borrowed(self.key), data }
     }
 
     fn decode(
         self,
         share: impl FnOnce(Author) -> Arc<Author>,
-    ) -> Result<(Version, ClusterTime, &'a [u8]), Corrupt> {
-        let ((version, author, time), rest): ((Version, Option<Author>, _), _) =
+    ) -> Result<(VersionData, ClusterTime, &'a [u8]), Corrupt> {
+        let ((version, author, time), rest): ((VersionData, Option<Author>, _), _) =
             binary::take(self.encoded).ok_or(Corrupt)?;
         let stamp = Stamp { time: self.mark.time, author: author.map(share) };
-        Ok((Version { stamp, ..version }, time, rest))
+        Ok((VersionData { stamp, ..version }, time, rest))
     }
 }

@@ -156,8 +156,8 @@ impl Store {
             return Err(Corrupt);
         }
         let lease = version.lease;
-        let (key, old_lease) = self.mvcc.replay(Arc::new(version), time).map_err(|()| Corrupt)?;
-        self.leases.move_key(&key, old_lease, lease);
+        let written = self.mvcc.replay(record.key, version, time).ok_or(Corrupt)?;
+        self.leases.move_key(record.key, &written, lease);
         Ok(())
     }
 }

@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
         keys: &KeyRange,
         (mut from, until): (Position, Revision),
         budget: &mut WorkBudget,
-        mut visit: impl FnMut(&Version, Option<&Version>, &mut WorkBudget) -> Continues,
+        mut visit: impl FnMut(Version<'_>, Option<Version<'_>>, &mut WorkBudget) -> Continues,
     ) -> Result<Option<Position>, ReadError> {
         let until = until.min(self.boundary);
         let mut has_visited = false;
@@ -86,7 +86,8 @@ impl<'a> Reader<'a> {
                 }
                 if keys.contains(record.key) {
                     let (new, replaced) = record.change().map_err(|Corrupt| self.corruption())?;
-                    let answer = visit(&new, replaced.as_ref(), budget);
+                    let replaced = replaced.as_ref().map(|old| record.with_key(old));
+                    let answer = visit(record.with_key(&new), replaced, budget);
                     if !continues(answer, position.revision, has_visited)? {
                         return Ok(Some(position));
                     }
@@ -112,7 +113,7 @@ impl<'a> Reader<'a> {
         key: &[u8],
         (mut end, mut has_item): (Revision, bool),
         budget: &mut WorkBudget,
-        mut visit: impl FnMut(&Version, &mut WorkBudget) -> Continues,
+        mut visit: impl FnMut(Version<'_>, &mut WorkBudget) -> Continues,
     ) -> Result<Option<Revision>, ReadError> {
         let start = Position::after(self.oldest.0);
         let mut before = Position::after(end.min(self.boundary));
@@ -135,7 +136,7 @@ impl<'a> Reader<'a> {
             for version in [Some(new), first].into_iter().flatten() {
                 let revision = version.position.revision;
                 if revision < end {
-                    let answer = visit(&version, budget);
+                    let answer = visit(record.with_key(&version), budget);
                     let is_lost = matches!(answer, Err(ReadError::CorruptValue(_)));
                     if !continues(answer, revision, has_item)? {
                         return Ok(is_lost.then_some(end));

@@ -94,11 +94,11 @@ impl Row {
                 }
                 store.sessions.restore(client, cached);
             }
-            Self::Claim(key, None) => store.claims.remove(&key),
+            Self::Claim(key, None) => store.claims.remove(key.as_bytes()),
             // If the key is gone, a later row removes the claim.
             Self::Claim(key, Some(id)) => {
                 if let Some(current) = store.mvcc.get(key.as_bytes()) {
-                    store.claims.insert(current.key.clone(), id);
+                    store.claims.insert(current.key.to_key(), id);
                 }
             }
             Self::Auth(auth) => store.auth = auth,

@@ -7,14 +7,14 @@
 
 use crate::api::Key;
 use crate::bytes::Bytes;
+use crate::collections::packed_keys::PACKED_BYTES_MAX;
 use crate::store::budget::BYTES_PER_UNIT;
 use crate::store::claims::Claims;
 use crate::store::lease::Leases;
 use crate::store::mvcc::Mvcc;
 use crate::store::mvcc::holes::{Defragmenter, small_bytes};
-use crate::store::version::Version;
+use crate::store::version::{Version, VersionData};
 use crate::values::Value;
-use std::sync::Arc;
 
 impl Mvcc {
     /// An upper bound on the freed memory that only values of the same sizes can reuse.
@@ -35,10 +35,11 @@ impl Mvcc {
             *older_hole_bytes = std::mem::take(hole_bytes);
         }
         let mut work = 0;
-        let batch = self.index.iter_after(cursor.as_ref()).map_while(|(key, version)| {
+        let batch = self.index.iter_after(cursor.as_ref().map(Key::as_bytes)).map_while(|entry| {
+            let version = Version::from(entry);
             let has_room = work < work_max;
             work += 1 + small_bytes(version) / BYTES_PER_UNIT;
-            has_room.then(|| Key::new(key.as_bytes()))
+            has_room.then(|| Key::new(&version.key))
         });
         let copies: Vec<Key> = batch.collect();
         *cursor = copies.last().cloned();
@@ -46,25 +47,21 @@ impl Mvcc {
             *older_hole_bytes = 0;
         }
         for copy in copies {
-            let (key, version) = self.index.entry_mut(&copy).expect("the key was just seen");
+            let version = self.index.get_mut(copy.as_bytes()).expect("the key was just seen");
             // The history shares the recent versions, which were allocated together.
             if version.position.revision >= self.floor || !version.is_live() {
                 continue;
             }
-            if let Key::Long(bytes) = key {
+            // The index shares only a key that is too long to be packed.
+            if copy.as_bytes().len() <= PACKED_BYTES_MAX {
                 let others = [leases.key_mut(version.lease, &copy), claims.key_mut(&copy)];
-                // The history and the inner nodes of the indexes may share the key as well.
-                if Arc::strong_count(bytes) <= 2 + others.iter().flatten().count() {
-                    others.into_iter().flatten().for_each(|other| *other = copy.clone());
-                    *key = copy;
-                }
+                others.into_iter().flatten().for_each(|other| *other = copy.clone());
             }
-            let mut value = version.value.clone();
-            if let Some(Value::Inline { bytes, .. }) = &mut value {
+            let mut data = VersionData::clone(version);
+            if let Some(Value::Inline { bytes, .. }) = &mut data.value {
                 *bytes = Bytes::copy_from_slice(bytes);
             }
-            let stamp = version.stamp.clone();
-            *version = Arc::new(Version { key: key.clone(), value, stamp, ..**version });
+            *version = data.into();
         }
     }
 }

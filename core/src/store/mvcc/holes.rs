@@ -16,14 +16,14 @@ pub(super) struct Defragmenter {
 
 impl Defragmenter {
     /// Records that the version which `change` replaced has been freed.
-    pub(super) fn on_collected(&mut self, change: &Change) {
-        let is_hole = |old: &usize| !change.new.is_live() || *old != small_bytes(&change.new);
-        let freed = change.previous.as_deref().map(small_bytes).filter(is_hole);
+    pub(super) fn on_collected(&mut self, change: Change<'_>) {
+        let is_hole = |old: &usize| !change.new.is_live() || *old != small_bytes(change.new);
+        let freed = change.previous.map(small_bytes).filter(is_hole);
         self.hole_bytes += freed.unwrap_or(0) as u64;
     }
 }
 
 /// The memory of a version without a large value. The cache replaces those by itself.
-pub(super) fn small_bytes(version: &Version) -> usize {
+pub(super) fn small_bytes(version: Version<'_>) -> usize {
     version.size() - version.large_bytes()
 }

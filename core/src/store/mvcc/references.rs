@@ -10,13 +10,11 @@ use crate::values::{Handle, Reference};
 
 impl Mvcc {
     /// All versions that are not garbage. Some appear more than once.
-    pub(crate) fn versions(&self) -> impl Iterator<Item = &Version> {
+    pub(crate) fn versions(&self) -> impl Iterator<Item = Version<'_>> {
         // Any later version is in the index, or is the previous one of another change.
-        let oldest = self.changes_of_floor().map(|change| &change.new);
-        let later = self.history.iter_from(&Position::after(self.floor));
-        let replaced = later.filter_map(|(_, change)| change.previous.as_ref());
-        let newest = self.index.iter().map(|(_, newest)| newest);
-        newest.chain(oldest).chain(replaced).map(|version| &**version)
+        let oldest = self.changes_of_floor().map(|change| change.new);
+        let later = self.history.iter_from(Position::after(self.floor));
+        self.all_newest().chain(oldest).chain(later.filter_map(|change| change.previous))
     }
 
     /// Each value that a version refers to, once. Visits every version.
@@ -27,7 +25,7 @@ impl Mvcc {
 
     /// The values that have not died.
     pub(crate) fn current_references(&self) -> impl Iterator<Item = Reference> {
-        let handles = self.index.iter().filter_map(|(_, newest)| newest.handle());
+        let handles = self.all_newest().filter_map(|newest| newest.handle());
         handles.map(|handle| Reference { handle, death: None })
     }
 
@@ -36,7 +34,7 @@ impl Mvcc {
         &self,
         revision: Revision,
     ) -> impl Iterator<Item = (Revision, Handle)> {
-        self.history.iter_from(&Position::after(revision)).filter_map(|(_, change)| change.death())
+        self.history.iter_from(Position::after(revision)).filter_map(|change| change.death())
     }
 
     /// The deaths of all values that the history still refers to.
@@ -44,7 +42,7 @@ impl Mvcc {
         // The changes of the floor have lost their links to the versions that they have replaced.
         let superseded = self.changes_of_floor().filter_map(|change| {
             let handle = change.new.handle()?;
-            let newest = self.index.get(&change.new.key);
+            let newest = self.newest(&change.new.key);
             let unlimited = &mut WorkBudget::new(usize::MAX);
             let end = Position::after(self.floor);
             let visible = newest.and_then(|newest| self.version_at(newest, end, unlimited).ok()?);
@@ -54,8 +52,8 @@ impl Mvcc {
         superseded.chain(self.deaths_after(self.floor))
     }
 
-    fn changes_of_floor(&self) -> impl Iterator<Item = &Change> {
-        let changes = self.history.iter_from(&Position::start_of(self.floor));
-        changes.map_while(|(position, change)| (position.revision == self.floor).then_some(change))
+    fn changes_of_floor(&self) -> impl Iterator<Item = Change<'_>> {
+        let changes = self.history.iter_from(Position::start_of(self.floor));
+        changes.take_while(|change| change.position().revision == self.floor)
     }
 }

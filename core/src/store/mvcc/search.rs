@@ -6,19 +6,18 @@
 //! - Every few versions of a key, one is a *landmark*. A read of the past looks up the nearest one,
 //!   and follows the links from there.
 
-use crate::api::{Key, KeyRange, Range, RangeResult, SortBy};
+use crate::api::{KeyRange, Range, RangeResult, SortBy};
 use crate::collections::cow_map::Summary as _;
 use crate::error::Error;
 use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
 use crate::store::mvcc::Mvcc;
 use crate::store::mvcc::sort::sort_by_value;
 use crate::store::page::Page;
-use crate::store::version::{Position, Subtree, Version};
+use crate::store::version::{Change, Position, Subtree, Version};
 use crate::values::Values;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 /// The most bytes that the ranges of one request may sort by value.
 const SORTED_BYTES_MAX: usize = 1 << 30;
@@ -28,14 +27,14 @@ impl Mvcc {
     /// the key's newest version, and must not precede `from`.
     fn first_change(
         &self,
-        newest: &Version,
+        newest: Version<'_>,
         from: Position,
         budget: &mut WorkBudget,
-    ) -> Result<(Position, Option<&Arc<Version>>), ReadError> {
+    ) -> Result<(Position, Option<Version<'_>>), ReadError> {
         let mut position = newest.position;
         loop {
             budget.spend(1)?;
-            let previous = self.history.get(&position).and_then(|change| change.previous.as_ref());
+            let previous = self.history.get(position).and_then(|change| change.previous);
             let Some(older) = previous.filter(|older| older.position >= from) else {
                 return Ok((position, previous));
             };
@@ -44,8 +43,8 @@ impl Mvcc {
             position = older.position;
             if is_first_link
                 && let Some(((key, landmark), ())) =
-                    self.landmarks.iter_from(&(newest.key.clone(), from)).next()
-                && *key == newest.key
+                    self.landmarks.iter_from(&(newest.key.to_key(), from)).next()
+                && key.as_bytes() == newest.key.as_bytes()
             {
                 position = position.min(*landmark);
             }
@@ -55,10 +54,10 @@ impl Mvcc {
     /// The version or tombstone of a key that is visible at `at`, given its `newest` one.
     pub(crate) fn version_at<'a>(
         &'a self,
-        newest: &'a Arc<Version>,
+        newest: Version<'a>,
         at: Position,
         budget: &mut WorkBudget,
-    ) -> Result<Option<&'a Arc<Version>>, ReadError> {
+    ) -> Result<Option<Version<'a>>, ReadError> {
         budget.spend(newest.work())?;
         Ok(if newest.position < at {
             Some(newest)
@@ -74,14 +73,14 @@ impl Mvcc {
         keys: &KeyRange,
         descending: bool,
         enter: impl Fn(&Subtree) -> bool,
-        mut visit: impl FnMut(&'a Arc<Version>) -> Result<bool, ReadError>,
+        mut visit: impl FnMut(Version<'a>) -> Result<bool, ReadError>,
     ) -> Result<(), ReadError> {
-        let start = Key::new(keys.start());
+        let start = keys.start();
         if let KeyRange::Key(_) = keys {
-            return self.index.get(&start).map_or(Ok(true), visit).map(drop);
+            return self.newest(start).map_or(Ok(true), visit).map(drop);
         }
-        let end = keys.end().map(|end| Key::new(&end));
-        let flow = self.index.walk(&start, end.as_ref(), descending, enter, |newest| {
+        let flow = self.index.walk(start, keys.end().as_deref(), descending, enter, |key, data| {
+            let newest = Version { key, data };
             match visit(newest) {
                 Ok(true) => ControlFlow::Continue(()),
                 result => ControlFlow::Break(result.map(drop)),
@@ -96,7 +95,7 @@ impl Mvcc {
         keys: &KeyRange,
         at: Position,
         budget: &mut WorkBudget,
-        mut visit: impl FnMut(&'a Arc<Version>),
+        mut visit: impl FnMut(Version<'a>),
     ) -> Result<(), ReadError> {
         self.scan_while(keys, at, false, budget, |version, _| {
             visit(version);
@@ -111,7 +110,7 @@ impl Mvcc {
         at: Position,
         descending: bool,
         budget: &mut WorkBudget,
-        mut visit: impl FnMut(&'a Arc<Version>, &mut WorkBudget) -> Result<bool, ReadError>,
+        mut visit: impl FnMut(Version<'a>, &mut WorkBudget) -> Result<bool, ReadError>,
     ) -> Result<(), ReadError> {
         budget.spend_bytes(keys.size())?;
         let may_have_keys = |subtree: &Subtree| subtree.live > 0 || subtree.newest >= at;
@@ -132,21 +131,25 @@ impl Mvcc {
         if keys.is_empty() {
             return Ok(0);
         }
-        let end = self.index.summary_before(keys.end().map(|end| Key::new(&end)).as_ref());
-        let current = end.minus(self.index.summary_before(Some(&Key::new(keys.start()))));
+        let end = self.index.summary_before(keys.end().as_deref());
+        let current = end.minus(self.index.summary_before(Some(keys.start())));
         let mut created = 0;
         let mut deleted = 0;
-        let mut changes = self.creations_and_deletions.iter_from(&at);
-        for (_, version) in changes.by_ref().take(current.entries) {
-            budget.spend(version.work())?;
-            if keys.contains(version.key.as_bytes()) {
-                *(if version.is_live() { &mut created } else { &mut deleted }) += 1;
+        let mut visited = 0;
+        let flow = self.history.creations_and_deletions(at, |Change { new, .. }| {
+            visited += 1;
+            if visited > current.entries || budget.spend(new.work()).is_err() {
+                return ControlFlow::Break(());
             }
-        }
-        if changes.next().is_none() {
+            if keys.contains(&new.key) {
+                *(if new.is_live() { &mut created } else { &mut deleted }) += 1;
+            }
+            ControlFlow::Continue(())
+        });
+        if flow.is_continue() {
             return Ok((current.live + deleted - created) as u64);
         }
-        // The range has fewer keys than there are changes to undo.
+        // The range has fewer keys than there are changes to undo, or the budget is used up.
         let mut count = 0;
         self.scan(keys, at, budget, |_| count += 1)?;
         Ok(count)
@@ -248,13 +251,13 @@ impl Mvcc {
 pub(crate) struct Changes<'a> {
     mvcc: &'a Mvcc,
     /// The newest version of each key, by the position of its next change.
-    next: BTreeMap<Position, &'a Version>,
+    next: BTreeMap<Position, Version<'a>>,
 }
 
 impl<'a> Changes<'a> {
     fn add(
         &mut self,
-        newest: &'a Version,
+        newest: Version<'a>,
         from: Position,
         budget: &mut WorkBudget,
     ) -> Result<(), ReadError> {

@@ -11,7 +11,6 @@ use crate::store::version::Version;
 use crate::values::{ValueId, Values};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::sync::Arc;
 
 /// A value in the order of the result. All values of one sort have the same variant.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +35,7 @@ impl SortKey {
 ///
 /// If `budget` has no room for their values, they stay unsorted, and the result is only measured.
 pub(super) fn sort_by_value(
-    versions: &mut Vec<&Arc<Version>>,
+    versions: &mut Vec<Version<'_>>,
     range: &Range,
     values: &Values,
     budget: &mut WorkBudget,
@@ -75,17 +74,17 @@ pub(super) fn sort_by_value(
 
 /// The most bytes that the sort holds for a result of `count` versions, of the values that count.
 fn held_bytes_max(
-    versions: &[&Arc<Version>],
+    versions: &[Version<'_>],
     count: usize,
-    counts: impl Fn(&Version) -> bool,
+    counts: impl Fn(Version<'_>) -> bool,
 ) -> usize {
-    let counted = versions.iter().filter(|version| counts(version));
+    let counted = versions.iter().filter(|version| counts(**version));
     let mut lengths = Vec::from_iter(counted.map(|version| version.value_bytes()));
     lengths.sort_unstable();
     lengths.iter().rev().take(count + 1).sum()
 }
 
 /// The number of the value of `version`, if that is cold.
-fn cold_id(version: &Version, values: &Values) -> Option<ValueId> {
+fn cold_id(version: Version<'_>, values: &Values) -> Option<ValueId> {
     values.peek(version.value.as_ref()?).err().map(|handle| handle.id)
 }

@@ -10,6 +10,7 @@ use crate::id::{LeaseId, Ticket};
 use crate::store::Accounts;
 use crate::store::state::SCRUB_ROUNDS;
 use crate::store::watch::Watchers;
+use crate::values::Value;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 
@@ -179,12 +180,8 @@ fn a_state_check_reads_a_value_in_one_of_its_rounds() {
     let mut corrupt = fixture.store.clone();
     let value = Value::from(Bytes::from("right"));
     let checksum = value.checksum();
-    corrupt.write_key(
-        Key::new(b"a"),
-        Some(Value::Inline { bytes: "wrong".into(), checksum }),
-        LeaseId::NONE,
-    );
-    fixture.store.write_key(Key::new(b"a"), Some(value), LeaseId::NONE);
+    corrupt.write_key(b"a", Some(Value::Inline { bytes: "wrong".into(), checksum }), LeaseId::NONE);
+    fixture.store.write_key(b"a", Some(value), LeaseId::NONE);
     let differs = |round: &u64| corrupt.state_hash(*round) != fixture.store.state_hash(0);
     assert_eq!((0..SCRUB_ROUNDS).filter(differs).count(), 1);
 }
@@ -207,24 +204,20 @@ fn survivors_of_a_large_delete_are_moved() {
 }
 
 #[test]
-fn long_key_is_moved_together_with_its_entry_in_a_lease() {
+fn key_of_a_lease_is_moved_too() {
     let mut fixture = Fixture::default();
     let id = LeaseId(7);
-    let name = [b'k'; 100];
+    let name = [b'k'; 60];
     fixture.write(Write::Grant { id: Some(id), ttl: 60 }).unwrap();
-    fixture.store.write_key(Key::new(&name), Some(Bytes::from("1").into()), id);
+    fixture.store.write_key(&name, Some(Bytes::from("1").into()), id);
     fixture.store.mvcc.commit();
     let revision = fixture.put_all([0]).unwrap();
     fixture.write(Write::Compact { revision }).unwrap();
     fixture.collect_all();
-    let addresses = |store: &Store| {
-        [&store.mvcc.get(&name).unwrap().key, store.leases.keys(id).next().unwrap()]
-            .map(|key| key.as_bytes().as_ptr())
-    };
-    let before = addresses(&fixture.store);
+    let address = |store: &Store| store.leases.keys(id).next().unwrap().as_bytes().as_ptr();
+    let before = address(&fixture.store);
     fixture.store.mvcc.defragment(100, &mut fixture.store.leases, &mut fixture.store.claims);
-    let after = addresses(&fixture.store);
-    assert!(after[0] != before[0] && after[0] == after[1]);
+    assert_ne!(address(&fixture.store), before);
 }
 
 #[test]

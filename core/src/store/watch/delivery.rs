@@ -174,10 +174,11 @@ impl Watchers {
     fn advance_cursor(&mut self, store: &Store, limits: &Limits) {
         let mut work = 0;
         let mut matches = Vec::new();
-        for (position, change) in store.mvcc.history().iter_from(&self.cursor) {
+        for change in store.mvcc.history().iter_from(self.cursor) {
+            let position = change.position();
             // Stopping within a revision makes its watches lag, so that is put off.
             if work >= limits.watch_work_max * if position.sub == 0 { 1 } else { 2 } {
-                self.cursor = *position;
+                self.cursor = position;
                 self.late_dispatches += 1;
                 return;
             }
@@ -198,7 +199,7 @@ impl Watchers {
                 // A comparison for which this dispatch has no time is left to the watch's own turn.
                 let must_lag = is_crowded || (check > 0 && work >= 2 * limits.watch_work_max);
                 let is_wanted = !must_lag
-                    && watcher.wants(*position, change)
+                    && watcher.wants(position, change)
                     && (check == 0 || keys.contains(key));
                 work += check;
                 if must_lag || (is_wanted && !can_send) {

@@ -18,9 +18,9 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    pub(super) fn of(change: &Change, with_previous: bool, values: &Values) -> Self {
+    pub(super) fn of(change: Change<'_>, with_previous: bool, values: &Values) -> Self {
         let mut cold = [None; 2];
-        let mut item = |index: usize, version: &Version| {
+        let mut item = |index: usize, version: Version<'_>| {
             let bytes = version.value.as_ref().map(|value| {
                 let bytes = values.peek(value).inspect_err(|handle| cold[index] = Some(*handle));
                 bytes.cloned().unwrap_or_default()
@@ -28,7 +28,7 @@ impl Draft {
             version.item_with(bytes)
         };
         let previous = change.replaced().filter(|_| with_previous).map(|old| item(1, old));
-        let change = Arc::new(KeyChange { item: item(0, &change.new), previous });
+        let change = Arc::new(KeyChange { item: item(0, change.new), previous });
         Self { change, cold: (cold != [None; 2]).then(|| Arc::new(cold)) }
     }
 

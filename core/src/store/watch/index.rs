@@ -110,17 +110,15 @@ impl<T: Copy + Ord> RangeIndex<T> {
     }
 
     /// Calls `visit` for each value whose range contains `key`, or [may do so](check_work).
-    pub(super) fn for_each_candidate(&mut self, key: &Key, mut visit: impl FnMut(T)) {
-        let short = cut(key.as_bytes()).map(Key::new);
+    pub(super) fn for_each_candidate(&mut self, key: &[u8], mut visit: impl FnMut(T)) {
         let mut waste = self.recent.len();
         let mut found = |values: &BTreeSet<T>| {
             waste += usize::from(values.is_empty());
             values.iter().for_each(|value| visit(*value));
         };
-        if let Some(values) = self.single_keys.get(short.as_ref().unwrap_or(key)) {
+        if let Some(values) = self.single_keys.get(cut(key).unwrap_or(key)) {
             found(values);
         }
-        let key = key.as_bytes();
         search(&self.tree, key, &mut found);
         for ((start, end), values) in &self.recent {
             if &start[..] <= key && end.is_above(key) {
@@ -222,7 +220,7 @@ mod tests {
             }
             let probe = key();
             let mut found = Vec::new();
-            index.for_each_candidate(&Key::new(&probe), |value| found.push(value));
+            index.for_each_candidate(&probe, |value| found.push(value));
             found.retain(|watch| {
                 check_work(&ranges[watch], &probe) == 0 || ranges[watch].contains(&probe)
             });

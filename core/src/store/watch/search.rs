@@ -41,7 +41,7 @@ impl Watcher {
             if let Ok(found) = store.mvcc.changes_to(&self.watch.keys, positions.start, &mut budget)
             {
                 let changes = found.map(|(position, work)| {
-                    (history.get(&position).expect("the change is above the floor"), work)
+                    (history.get(position).expect("the change is above the floor"), work)
                 });
                 let work_max = turn_work.max(budget.spent());
                 let (next, work) =
@@ -50,8 +50,7 @@ impl Watcher {
             }
             self.search.exceeded = allowed.max(1);
         }
-        let changes =
-            history.iter_from(&positions.start).map(|(_, change)| (change, change.new.work()));
+        let changes = history.iter_from(positions.start).map(|change| (change, change.new.work()));
         let (next, work) = self.visit_all(changes, &store.values, positions.end, turn_work, visit);
         (next, budget.spent() + work)
     }
@@ -59,7 +58,7 @@ impl Watcher {
     /// Filters `changes`, each of which comes with its work.
     fn visit_all<'a>(
         &mut self,
-        changes: impl Iterator<Item = (&'a Change, usize)>,
+        changes: impl Iterator<Item = (Change<'a>, usize)>,
         values: &Values,
         end: Position,
         work_max: usize,

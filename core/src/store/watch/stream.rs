@@ -75,7 +75,7 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn wants(&self, position: Position, change: &Change) -> bool {
+    pub(super) fn wants(&self, position: Position, change: Change<'_>) -> bool {
         let is_filtered =
             if change.new.is_live() { self.watch.no_puts } else { self.watch.no_deletes };
         position >= self.next && !is_filtered

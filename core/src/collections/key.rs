@@ -2,9 +2,11 @@
 
 use crate::bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::ops::Deref;
 use std::sync::Arc;
 
 /// The longest key stored inline. With its length and the enum tag, it fills three words.
@@ -40,6 +42,78 @@ impl Key {
             Self::Short { .. } => Bytes::copy_from_slice(self.as_bytes()),
             Self::Long(bytes) => bytes.clone().into(),
         }
+    }
+}
+
+impl Borrow<[u8]> for Key {
+    fn borrow(&self) -> &[u8] {
+        self.as_bytes()
+    }
+}
+
+/// A key that belongs to something else, such as the index or a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KeyRef<'a> {
+    /// To keep this key, its bytes must be copied.
+    Borrowed(&'a [u8]),
+    /// This one has an allocation of its own, which can be shared.
+    Shared(&'a Arc<[u8]>),
+}
+
+impl<'a> KeyRef<'a> {
+    #[inline]
+    pub(crate) fn as_bytes(self) -> &'a [u8] {
+        match self {
+            Self::Borrowed(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
+
+    pub(crate) fn to_key(self) -> Key {
+        match self {
+            Self::Borrowed(bytes) => Key::new(bytes),
+            Self::Shared(bytes) => Key::Long(bytes.clone()),
+        }
+    }
+
+    /// The key, if keeping it takes no copy.
+    pub(crate) fn shareable(self) -> Option<Key> {
+        matches!(self, Self::Shared(_)).then(|| self.to_key())
+    }
+
+    pub(crate) fn to_shared(self) -> Arc<[u8]> {
+        match self {
+            Self::Borrowed(bytes) => bytes.into(),
+            Self::Shared(bytes) => bytes.clone(),
+        }
+    }
+
+    pub(crate) fn to_bytes(self) -> Bytes {
+        self.to_shared().into()
+    }
+}
+
+impl<'a> From<&'a Key> for KeyRef<'a> {
+    fn from(key: &'a Key) -> Self {
+        match key {
+            Key::Short { .. } => Self::Borrowed(key.as_bytes()),
+            Key::Long(bytes) => Self::Shared(bytes),
+        }
+    }
+}
+
+impl Deref for KeyRef<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        self.as_bytes()
+    }
+}
+
+impl Serialize for KeyRef<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self)
     }
 }
 
