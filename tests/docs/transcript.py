@@ -18,9 +18,13 @@ def blocks(page):
             continue
         place = "{}:{}".format(page, text.count("\n", 0, match.start()) + 1)
         commands = []
-        for line in match[3].replace("\\\n", "").splitlines() if match[2] == "console" else []:
+        lines = iter(match[3].replace("\\\n", "").splitlines() if match[2] == "console" else [])
+        for line in lines:
             if prompt := re.match(r"(?:\$|(\w+)#) (.*)", line):
-                commands.append(Command(place, prompt[1], prompt[2], []))
+                script = [prompt[2]]
+                if heredoc := re.search(r"<<'(\w+)'$", line):
+                    script += [*iter(lines.__next__, heredoc[1]), heredoc[1]]
+                commands.append(Command(place, prompt[1], "\n".join(script), []))
             else:
                 commands[-1].shown.append(line)
         found.append(Block(heading, match[2], match[3], commands))

@@ -1,31 +1,129 @@
 """Runs the commands of docs/tutorial.md, and then its programs while leaders are killed.
 
-Usage: tutorial.py GO_PROGRAM RUST_PROGRAM, with a Python that has aetcd. RAFT_BIN names raft-kv.
+Usage: tutorial.py [PROGRAM ...], with a Python that has aetcd. The programs are the built ones in
+Go and Rust. RAFT_BIN names raft-kv, and ETCDCTL names etcdctl.
+
+The commands run on `raft-kv demo`, twice. The first reader does just what the page says, and must
+see its very revisions. The second shows that nothing depends on those, or on the reader's pace.
 """
-import os, random, select, subprocess, sys, time
+import contextlib, os, random, re, select, shlex, shutil, subprocess, sys, time
 from pathlib import Path
 import transcript
 from transcript import ROOT, WAIT_SECONDS, bash, normalized
 
 sys.path.append(str(ROOT / "tests/compat"))
 from on_cluster import cluster
-from stores import output, program, same, until
+from stores import Run, output, program, same, until
 
 PAGE = transcript.blocks("docs/tutorial.md")
-# Times, lease IDs, and the number of nodes that had a write when it was acknowledged.
-VARYING = r"\d{4}-[\dT:.-]+Z|lease [0-9a-f]+\b|[23]/3"
+# Times, lease IDs, the number of nodes that had a write when it was acknowledged, and whatever
+# depends on the elections.
+VARYING = (r"\d{4}-[\dT:.-]+Z|lease [0-9a-f]{6,}\b|[23]/3"
+           r'|(Node |"node":|log: |index: |applied: |term )\d+')
+REVISIONS = r'revision(":| )\d+|^\d+\b|\t\d+(?=\t)'
+PROMPT = "[y/N] "
 
 
-def commands():
-    def agrees(shown, printed):
-        return normalized(shown, VARYING) == normalized(printed, VARYING)
+class Reader:
+    """Types the page's commands at a demo, with the numbers from what it has seen."""
 
-    for command in (command for block in PAGE for command in block.commands):
-        script = command.text
+    def __init__(self, run, varying):
+        self.run, self.varying, self.seen = run, varying, ""
+        ports = [str(run.port()) for _ in range(3)]
+        self.ports = dict(zip(["8001", "8002", "8003"], ports))
+        nodes = ",".join(f"localhost:{port}" for port in ports)
+        self.env = {**os.environ, "BROWSER": "", "RAFT_CLUSTER": nodes}
+        run.spawn("demo", "raft-kv", "demo", "--ports", ",".join(ports), "--dir", run.dir / "data",
+                  env=self.env)
+        self.from_demo("(Ctrl-C) stops")
+
+    def from_demo(self, pattern):
+        found = until(f"the demo to print `{pattern}`",
+                      lambda: re.search(pattern, self.run.log("demo")), WAIT_SECONDS)
+        return found[1]
+
+    def latest(self, pattern):
+        return int(re.findall(pattern, self.seen, re.M)[-1])
+
+    def placeholder(self, name):
+        if name == "LEADER_PID":
+            leader = self.latest(r"Node (\d): LEADER")
+            return self.from_demo(rf"kill -9 (\d+) +\(node {leader}\)")
+        pattern, offset = {
+            "CREATE_REVISION": (r'"create_revision":(\d+)', 0),
+            "MOD_REVISION": (r'"mod_revision":(\d+)', 0),
+            "NEXT_REVISION": (r'^{"revision":(\d+)', 1),
+            "DELETE_REVISION": (r"^(\d+)\t.*\tDeleted", 0),
+        }[name]
+        return str(self.latest(pattern) + offset)
+
+    def restart_node(self):
+        command = self.from_demo(r"To start it again.*\n(.*)\n")
+        self.run.spawn("restarted", *shlex.split(command))
+
+    def execute(self, script):
+        # The machine may be overloaded, so requests get more time than by default.
+        code, printed = bash(f"""raft-cli() {{ command raft-cli --timeout 50 "$@"; }}
+            etcdctl() {{ "$ETCDCTL" --command-timeout 50s "$@"; }}
+            {script}""", env=self.env)
+        # A terminal would echo the answer. `get` names its node if that is not the first.
+        printed = re.sub(r" \(from node \d\)\n", "", printed.replace(PROMPT, PROMPT + "y\n"))
+        self.seen += printed
+        return code, printed
+
+    def type(self, command):
+        script = re.sub(r"\b[A-Z]+_(REVISION|PID)\b", lambda it: self.placeholder(it[0]),
+                        command.text)
+        script = re.sub(r"(?<=localhost:)800\d", lambda it: self.ports[it[0]], script)
+        if script.startswith("export "):
+            self.env.update([script.removeprefix("export ").split("=")])
+            return
         if "Ctrl-C" in script:
             script = f"timeout -s INT 3 {script}\ntest $? = 124"
-        transcript.check(command, lambda: bash(script), agrees)
-    print("ok the commands")
+        if any(PROMPT in line for line in command.shown):
+            script = f"echo y | {script}"
+        order = list
+        if script.startswith("raft-cli status"):
+            # Any node may lead, and a person is too slow to see the cluster settle.
+            order, command = sorted, command._replace(text=command.text + " # repeat")
+
+        def agrees(shown, printed):
+            shown, printed = (order(normalized(lines, self.varying)) for lines in (shown, printed))
+            return shown == printed
+
+        transcript.check(command, lambda: self.execute(script), agrees)
+
+
+@contextlib.contextmanager
+def reader(varying):
+    run = Run()
+    try:
+        with run.cleanup:
+            yield Reader(run, varying)
+    except BaseException:
+        print(f"logs in {run.dir}")
+        raise
+    shutil.rmtree(run.dir)
+
+
+def commands(is_careful):
+    """The reader who is not careful makes other writes, does not wait for the lease, and pauses
+    before each numbered chapter until the history is compacted."""
+    with reader(VARYING if is_careful else f"{VARYING}|{REVISIONS}") as person:
+        heading = None
+        for block in (block for block in PAGE if block.commands):
+            if not is_careful:
+                same(person.execute("raft-cli set other key")[0], 0)
+                if block.heading != heading and block.heading[0].isdigit():
+                    same(person.execute("raft-cli compact")[0], 0)
+            heading = block.heading
+            for command in block.commands:
+                if not is_careful and "seconds are over" in command.text:
+                    break
+                person.type(command)
+            if any(command.text.startswith("kill ") for command in block.commands):
+                person.restart_node()
+    print("ok the commands,", "as shown" if is_careful else "at another pace and other revisions")
 
 
 def with_failovers(store, *argv):
@@ -54,11 +152,13 @@ def with_failovers(store, *argv):
 
 
 if __name__ == "__main__":
-    go, rust = map(os.path.abspath, sys.argv[1:])
+    programs = [os.path.abspath(path) for path in sys.argv[1:]]
+    os.environ["ETCDCTL"] = program("ETCDCTL", "etcdctl")
     os.environ["PATH"] = f"{Path(program('RAFT_BIN', 'raft-kv')).parent}:{os.environ['PATH']}"
+    commands(is_careful=True)
+    commands(is_careful=False)
     with cluster() as store:
         os.environ["RAFT_CLUSTER"] = ",".join(store.addresses)
-        commands()
         with_failovers(store, sys.executable, ROOT / "examples/tutorial/tutorial.py")
-        with_failovers(store, go)
-        with_failovers(store, rust)
+        for path in programs:
+            with_failovers(store, path)

@@ -25,5 +25,6 @@ pub(crate) fn run() -> Result {
     )?;
     let mut python = Command::new(tools::python_with("examples/python/requirements.txt")?);
     python.args(["-B", "tests/docs/tutorial.py"]).args(programs);
+    python.env("ETCDCTL", tools::etcdctl()?);
     run::run(python.env("RAFT_BIN", debug.join("raft-kv")))
 }
