@@ -1,6 +1,8 @@
 //! Key ranges, and range reads with etcd's filters, sorting and limits.
 
 use crate::bytes::Bytes;
+use crate::collections::key::SHORT_BYTES_MAX;
+use crate::collections::packed_keys::PACKED_BYTES_MAX;
 use crate::config::Limits;
 use crate::id::{LeaseId, Revision};
 use crate::text;
@@ -143,6 +145,13 @@ impl Item {
 
     /// What [`Item::size`] counts apart from the key and the value.
     pub(crate) const FIELD_BYTES: usize = 48;
+
+    /// The memory that an item needs for its own copy of `key`, in bytes. The store shares only
+    /// long keys with its results, and [`Item::OVERHEAD_BYTES`] covers a short one.
+    pub(crate) fn key_copy_bytes(key: &[u8]) -> usize {
+        let is_medium = (SHORT_BYTES_MAX + 1..=PACKED_BYTES_MAX).contains(&key.len());
+        if is_medium { key.len() } else { 0 }
+    }
 
     /// The approximate size in bytes, in memory or encoded.
     pub fn size(&self) -> usize {

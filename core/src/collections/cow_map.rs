@@ -280,8 +280,9 @@ impl<K, V: Clone, S: Summary<V>, A: KeyArray<K>> CowMap<K, V, S, A> {
         self.find_mut(key).map(|(_, _, value)| value)
     }
 
-    /// The keys of the leaf that has `key`, its place among them, and its value.
-    fn find_mut(&mut self, key: &A::Query) -> Option<(&mut A, usize, &mut V)> {
+    /// The keys of the leaf that has `key`, its place among them, and its value. The caller may
+    /// replace a key only with an equal one, and must not change the value's summary.
+    pub(crate) fn find_mut(&mut self, key: &A::Query) -> Option<(&mut A, usize, &mut V)> {
         let mut node = &mut self.root;
         loop {
             let Node { keys, content } = Arc::make_mut(node);

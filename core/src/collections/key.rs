@@ -10,7 +10,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 /// The longest key stored inline. With its length and the enum tag, it fills three words.
-const SHORT_BYTES_MAX: usize = 22;
+pub(crate) const SHORT_BYTES_MAX: usize = 22;
 
 /// A key. Short keys are stored inline, so that comparing them follows no pointer.
 #[derive(Clone)]

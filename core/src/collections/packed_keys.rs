@@ -137,6 +137,14 @@ impl SortedKeys {
         std::hint::black_box((heads, self.keys.bytes.first().copied()));
     }
 
+    /// The allocation of the key at `at`, if that is too long to be packed. It may be replaced by
+    /// an equal one.
+    pub(crate) fn long_key_mut(&mut self, at: usize) -> Option<&mut Arc<[u8]>> {
+        let is_long = self.keys.long_mask & (1 << at) != 0;
+        let index = self.keys.long_keys_before(at);
+        is_long.then(|| &mut self.keys.long_keys[index])
+    }
+
     fn common_prefix_len(&self) -> u8 {
         let Some(last) = self.len().checked_sub(1) else { return 0 };
         let first = self.get(0);

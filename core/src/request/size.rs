@@ -37,6 +37,7 @@ impl ReplySize {
 
     fn add_items(&mut self, items: &[Item]) {
         self.add_each(items.iter().map(Item::size));
+        self.own_bytes += items.iter().map(|item| Item::key_copy_bytes(&item.key)).sum::<usize>();
     }
 
     fn add_each(&mut self, sizes: impl Iterator<Item = usize>) {

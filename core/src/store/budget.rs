@@ -182,6 +182,11 @@ impl WorkBudget {
         self.work.min(self.work_max)
     }
 
+    /// The units of work that it still allows.
+    pub(super) fn left(&self) -> usize {
+        self.work_max - self.spent()
+    }
+
     pub(crate) fn spend(&mut self, units: usize) -> Result<(), ReadError> {
         self.work = self.work.saturating_add(units);
         if self.work > self.unchecked_until { self.check() } else { Ok(()) }

@@ -20,6 +20,10 @@ const KEY_OVERHEAD_BYTES: u64 = 160;
 pub(super) const COPIED_KEY_BYTES_MAX: usize = 96;
 const _: () = assert!(COPIED_KEY_BYTES_MAX >= PACKED_BYTES_MAX);
 
+/// The most memory that applying a command to a clone of the store takes for each key, apart from
+/// the copies of its name, in bytes.
+const JOB_BYTES_PER_KEY: u64 = 256;
+
 /// What a lease counts for, in bytes. Half of it is for a copy, because one command renews all
 /// leases on a clone of the store.
 pub(super) const LEASE_BYTES: u64 = 256;
@@ -152,6 +156,12 @@ impl Footprint<'_> {
     pub(crate) fn cache_room(self) -> u64 {
         let Some(memory_limit) = self.store.memory_limit() else { return u64::MAX };
         self.unused_bytes().saturating_add(memory_limit / CACHE_DIVISOR)
+    }
+
+    /// The most memory that applying one command to a clone of the store can add. A delete of all
+    /// keys copies the indexes, and adds a tombstone to the history for each key.
+    pub(crate) fn job_bytes_max(self) -> u64 {
+        self.store.len() as u64 * JOB_BYTES_PER_KEY + 2 * self.store.mvcc.copied_key_bytes() as u64
     }
 
     /// An upper bound on the heap of the whole store, without its clones and the allocator's holes.

@@ -38,7 +38,7 @@ impl Page {
             return Ok(false);
         }
         self.count += 1;
-        if !budget.keeps(Item::FIELD_BYTES + bytes) {
+        if !budget.keeps(Item::FIELD_BYTES + bytes + Item::key_copy_bytes(&version.key)) {
             return Ok(true);
         }
         let item =

@@ -78,7 +78,7 @@ impl Store {
 
     /// Every version and delete that a read or a watch can still see, in the order of writing.
     ///
-    /// Sorts the versions from before the compacted revision, which takes 40 bytes for each. A
+    /// Sorts the versions from before the compacted revision, which takes 32 bytes for each. A
     /// version whose value is in a corrupt file gives an error.
     pub fn versions(&self) -> impl Iterator<Item = Result<Item, CorruptFile>> {
         let compacted = self.compact_revision();

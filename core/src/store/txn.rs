@@ -359,8 +359,8 @@ impl Store {
         change: Option<Change<'_>>,
         budget: &mut WorkBudget,
     ) -> Result<Option<Item>, ReadError> {
-        let replaced =
-            change.and_then(Change::replaced).filter(|old| budget.keeps(old.item_size()));
+        let bytes = |old: &Version<'_>| old.item_size() + Item::key_copy_bytes(&old.key);
+        let replaced = change.and_then(Change::replaced).filter(|old| budget.keeps(bytes(old)));
         replaced.map(|old| budget.item(&self.values, old)).transpose()
     }
 

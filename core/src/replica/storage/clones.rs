@@ -8,9 +8,6 @@
 use crate::id::{EntryId, Ticket};
 use crate::replica::state::State;
 
-/// The most memory that applying a command to a clone of the store takes for each key, in bytes.
-const JOB_BYTES_PER_KEY: u64 = 256;
-
 /// Who holds a clone of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CloneHolder {
@@ -87,8 +84,6 @@ impl Clones {
         let freed = state.store.footprint().freed_bytes() - self.freed_before;
         let replaced =
             u64::try_from(freed).unwrap_or(0).min(state.store.memory_limit().unwrap_or(0));
-        // A job that deletes all keys copies the indexes, and adds a tombstone for each key.
-        let applied_keys = if state.applying.is_some() { state.store.len() as u64 } else { 0 };
-        replaced + applied_keys * JOB_BYTES_PER_KEY
+        replaced + state.applying.map_or(0, |_| state.store.footprint().job_bytes_max())
     }
 }

@@ -5,9 +5,8 @@
 //! capacity. Copies of the survivors fill the holes of some pages, and leave the others empty.
 //! Redis calls this active defragmentation. It does not change the logical state.
 
-use crate::api::Key;
+use crate::api::{Key, KeyRef};
 use crate::bytes::Bytes;
-use crate::collections::packed_keys::PACKED_BYTES_MAX;
 use crate::store::budget::BYTES_PER_UNIT;
 use crate::store::claims::Claims;
 use crate::store::lease::Leases;
@@ -15,6 +14,7 @@ use crate::store::mvcc::Mvcc;
 use crate::store::mvcc::holes::{Defragmenter, small_bytes};
 use crate::store::version::{Version, VersionData};
 use crate::values::Value;
+use std::sync::Arc;
 
 impl Mvcc {
     /// An upper bound on the freed memory that only values of the same sizes can reuse.
@@ -47,15 +47,22 @@ impl Mvcc {
             *older_hole_bytes = 0;
         }
         for copy in copies {
-            let version = self.index.get_mut(copy.as_bytes()).expect("the key was just seen");
+            let (keys, at, version) =
+                self.index.find_mut(copy.as_bytes()).expect("the key was just seen");
             // The history shares the recent versions, which were allocated together.
             if version.position.revision >= self.floor || !version.is_live() {
                 continue;
             }
-            // The index shares only a key that is too long to be packed.
-            if copy.as_bytes().len() <= PACKED_BYTES_MAX {
-                let others = [leases.key_mut(version.lease, &copy), claims.key_mut(&copy)];
+            let others = [leases.key_mut(version.lease, &copy), claims.key_mut(&copy)];
+            let long_key = keys.long_key_mut(at);
+            // The history and the inner nodes of the indexes may share a long key as well. Moving
+            // it would then add a copy, and free nothing.
+            let known_references = 1 + others.iter().flatten().count();
+            if long_key.as_deref().is_none_or(|key| Arc::strong_count(key) <= known_references) {
                 others.into_iter().flatten().for_each(|other| *other = copy.clone());
+                if let Some(long_key) = long_key {
+                    *long_key = KeyRef::from(&copy).to_shared();
+                }
             }
             let mut data = VersionData::clone(version);
             if let Some(Value::Inline { bytes, .. }) = &mut data.value {

@@ -120,6 +120,15 @@ impl Mvcc {
         })
     }
 
+    /// What the index knows about `keys`, without visiting them.
+    fn subtree_of(&self, keys: &KeyRange) -> Subtree {
+        if keys.is_empty() {
+            return Subtree::default();
+        }
+        let end = self.index.summary_before(keys.end().as_deref());
+        end.minus(self.index.summary_before(Some(keys.start())))
+    }
+
     /// The number of keys in `keys` that exist at `at`.
     fn count(
         &self,
@@ -131,8 +140,7 @@ impl Mvcc {
         if keys.is_empty() {
             return Ok(0);
         }
-        let end = self.index.summary_before(keys.end().as_deref());
-        let current = end.minus(self.index.summary_before(Some(keys.start())));
+        let current = self.subtree_of(keys);
         let mut created = 0;
         let mut deleted = 0;
         let mut visited = 0;
@@ -174,6 +182,10 @@ impl Mvcc {
         let is_key_order = range.sort_by == SortBy::Key;
         let mut count = 0;
         let mut selected = Vec::new();
+        if !is_key_order {
+            // A vector that doubles would take up to three times the memory while it grows.
+            selected.reserve_exact(self.subtree_of(&range.keys).entries.min(budget.left()));
+        }
         self.scan_while(
             &range.keys,
             at,

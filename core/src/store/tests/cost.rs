@@ -203,21 +203,39 @@ fn survivors_of_a_large_delete_are_moved() {
     assert_ne!(before.value.unwrap().as_ptr(), after.value.unwrap().as_ptr());
 }
 
-#[test]
-fn key_of_a_lease_is_moved_too() {
+/// The addresses of a leased key with this `length` in the index and in its lease, before and after
+/// a pass of the defragmentation.
+fn addresses_around_defragmentation(length: usize) -> [[*const u8; 2]; 2] {
     let mut fixture = Fixture::default();
     let id = LeaseId(7);
-    let name = [b'k'; 60];
+    let name = vec![b'k'; length];
     fixture.write(Write::Grant { id: Some(id), ttl: 60 }).unwrap();
     fixture.store.write_key(&name, Some(Bytes::from("1").into()), id);
     fixture.store.mvcc.commit();
     let revision = fixture.put_all([0]).unwrap();
     fixture.write(Write::Compact { revision }).unwrap();
     fixture.collect_all();
-    let address = |store: &Store| store.leases.keys(id).next().unwrap().as_bytes().as_ptr();
-    let before = address(&fixture.store);
+    let addresses = |store: &Store| {
+        let in_index = store.mvcc.get(&name).unwrap().key.as_bytes();
+        let in_lease = store.leases.keys(id).next().unwrap().as_bytes();
+        [in_index.as_ptr(), in_lease.as_ptr()]
+    };
+    let before = addresses(&fixture.store);
     fixture.store.mvcc.defragment(100, &mut fixture.store.leases, &mut fixture.store.claims);
-    assert_ne!(address(&fixture.store), before);
+    [before, addresses(&fixture.store)]
+}
+
+#[test]
+fn copy_of_a_packed_key_in_a_lease_is_moved() {
+    let [[_, before], [_, after]] = addresses_around_defragmentation(60);
+    assert_ne!(after, before);
+}
+
+#[test]
+fn long_key_is_moved_together_with_its_entry_in_a_lease() {
+    let [[before, _], [in_index, in_lease]] = addresses_around_defragmentation(100);
+    assert_ne!(in_index, before);
+    assert_eq!(in_index, in_lease);
 }
 
 #[test]
