@@ -38,16 +38,20 @@ impl Payload {
 
 impl Entry {
     /// The entry's approximate size in bytes, for flow control and limits.
+    #[inline]
     pub fn size(&self) -> usize {
         32 + match &self.payload {
             Payload::Noop => 0,
             Payload::Command(command) => command.len(),
-            Payload::Configuration(configuration) => {
-                let profiles = configuration.profiles.values().map(|profile| profile.size());
-                64 * configuration.members.len() + profiles.sum::<usize>()
-            }
+            Payload::Configuration(configuration) => configuration_size(configuration),
         }
     }
+}
+
+#[cold]
+fn configuration_size(configuration: &Configuration) -> usize {
+    let profiles = configuration.profiles.values().map(|profile| profile.size());
+    64 * configuration.members.len() + profiles.sum::<usize>()
 }
 
 /// A snapshot's metadata. The state machine's data is stored and sent separately.

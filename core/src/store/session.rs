@@ -74,7 +74,12 @@ impl Sessions {
     /// Caches the response to a session's newest write. Evicts sessions if there are more than
     /// `limit`.
     pub(crate) fn record(&mut self, client: ClientId, response: CachedResponse, limit: usize) {
-        if self.by_client.insert(client, response).is_none() && self.len() > limit.max(1) {
+        if let Some(known) = self.by_client.get_mut(&client) {
+            *known = response;
+            return;
+        }
+        self.by_client.insert(client, response);
+        if self.len() > limit.max(1) {
             self.evict_oldest();
         }
     }

@@ -27,6 +27,7 @@ struct Chunk {
     /// The key of each change.
     keys: PackedKeys,
     changes: Vec<StoredChange>,
+    turnover: Turnover,
 }
 
 /// A [`Change`] without its key.
@@ -56,7 +57,7 @@ struct Turnover(usize);
 
 impl Summary<Arc<Chunk>> for Turnover {
     fn of(chunk: &Arc<Chunk>) -> Self {
-        Self(chunk.iter_from(Position::default()).filter(Change::creates_or_deletes).count())
+        chunk.turnover
     }
 
     fn plus(self, other: Self) -> Self {
@@ -70,6 +71,7 @@ impl Summary<Arc<Chunk>> for Turnover {
 
 impl Chunk {
     fn push(&mut self, key: KeyRef<'_>, change: StoredChange) {
+        self.turnover.0 += usize::from(change.with_key(key).creates_or_deletes());
         self.keys.push(key);
         self.changes.push(change);
     }
@@ -168,7 +170,7 @@ impl History {
     #[cold]
     fn seal(&mut self) {
         let keys = PackedKeys::sized_like(&self.newest.keys);
-        let next = Chunk { keys, changes: Vec::with_capacity(CHUNK_LEN) };
+        let next = Chunk { keys, changes: Vec::with_capacity(CHUNK_LEN), turnover: Turnover(0) };
         let mut full = std::mem::replace(&mut self.newest, Arc::new(next));
         if let Some(chunk) = Arc::get_mut(&mut full) {
             chunk.keys.shrink_to_fit();
