@@ -141,12 +141,20 @@ struct HistoryNotes {
     evictions: Evictions,
     /// A running total of the bytes that commands have added.
     added_bytes: u64,
+    /// A running total of the puts.
+    puts: u64,
     /// The most bytes that one recent command has added, and the revision after it.
     largest_growth: (u64, Revision),
 }
 
 /// Maintenance.
 impl Store {
+    /// A running total of the puts that this store has applied. Only the difference between two
+    /// readings has a meaning.
+    pub(crate) fn put_count(&self) -> u64 {
+        self.history_notes.puts
+    }
+
     /// How many keys [`Store::prefetch`] should get at a time.
     pub(crate) const PREFETCH_BATCH: usize = 16;
 

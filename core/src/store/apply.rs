@@ -221,6 +221,7 @@ impl Store {
 
     /// Puts or deletes one key and updates its lease. Returns whether the key existed.
     pub(super) fn write_key(&mut self, key: &[u8], value: Option<Value>, lease: LeaseId) -> bool {
+        self.history_notes.puts += u64::from(value.is_some());
         let value = value.map(|value| self.values.intern(value));
         let stamp = self.stamps.current.clone();
         let time = self.leases.clock.last_command;
@@ -238,12 +239,9 @@ impl Store {
 
     /// Ends a lease and deletes its keys, as part of the next revision.
     pub(super) fn end_lease(&mut self, id: LeaseId) {
-        // Deleting a key detaches it. A list of all keys would take more memory than a clone.
-        let before = self.leases.clone();
-        for key in before.keys(id) {
+        while let Some(key) = self.leases.detach_first_key(id) {
             self.write_key(key.as_bytes(), None, LeaseId::NONE);
         }
-        drop(before);
         self.leases.remove(id);
     }
 }

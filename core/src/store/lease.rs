@@ -164,6 +164,13 @@ impl Leases {
         }
     }
 
+    /// Detaches the lowest key of a lease, and returns it.
+    pub(crate) fn detach_first_key(&mut self, id: LeaseId) -> Option<Key> {
+        let entry = (id, self.first_key_from(id, &[])?.clone());
+        self.keys.remove(&entry);
+        Some(entry.1)
+    }
+
     /// The table's own reference to an attached `key`, which may be replaced by an equal one.
     pub(crate) fn key_mut(&mut self, id: LeaseId, key: &Key) -> Option<&mut Key> {
         self.keys.key_mut(&(id, key.clone())).map(|(_, key)| key)

@@ -27,9 +27,9 @@ enum Stage {
     Reporting(u32),
     /// The leader may have accepted the entries up to this one without knowing.
     Applying(Index),
-    /// Those are applied, and have left this [total](crate::values::Values::added_bytes) of values.
+    /// Those are applied, and have left this [total](crate::store::Store::put_count) of puts.
     Watching(u64),
-    /// More values have followed.
+    /// More puts have followed.
     Outvoted,
 }
 
@@ -40,7 +40,7 @@ impl Exhaustion {
 
     /// The series after one more measurement.
     pub(super) fn continued(self, state: &State) -> Self {
-        let added_bytes = state.store.values().added_bytes();
+        let put_count = state.store.put_count();
         let term = state.raft.term();
         let stage = match self.stage {
             Stage::Outvoted => Stage::Outvoted,
@@ -52,8 +52,8 @@ impl Exhaustion {
             Stage::Reporting(_) => Stage::Applying(state.raft.log().last_index()),
             // A leader's snapshot brings another total.
             _ if state.raft.inspect().is_loading() => Stage::Reporting(1),
-            Stage::Applying(last) if state.applied.index >= last => Stage::Watching(added_bytes),
-            Stage::Watching(before) if added_bytes > before => Stage::Outvoted,
+            Stage::Applying(last) if state.applied.index >= last => Stage::Watching(put_count),
+            Stage::Watching(before) if put_count > before => Stage::Outvoted,
             stage => stage,
         };
         Self { term, stage, ..self }

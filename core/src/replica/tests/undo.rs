@@ -7,6 +7,7 @@ use crate::replica::storage::{DiskCapacity, DiskSpace, Volume};
 use crate::request::FullDisk;
 use crate::request::Stall;
 use crate::store::journal::undo::{Removal, UndoSettings};
+use crate::time::UnixTime;
 
 /// A leader with an undo history, and its disk.
 struct Node {
@@ -189,4 +190,21 @@ fn full_disk_of_the_log_costs_no_history_on_the_other() {
     node.step(StorageInput::Space(DiskSpace { log, ..measured(1 << 40, 1 << 40) }));
     node.step(Input::DiskFull(true));
     assert_eq!((node.oldest(), node.replica.full_disk()), (1, Some(FullDisk::Log)));
+}
+
+#[test]
+fn node_without_space_stops_taking_commands_if_small_puts_keep_coming() {
+    for (write, is_full) in [(set("key"), true), (Write::Tick, false)] {
+        let mut node = Node::new();
+        let measure = |node: &mut Node| node.step(StorageInput::Space(measured(1 << 30, 0)));
+        (0..5).for_each(|_| measure(&mut node));
+        assert!(!node.replica.storage.is_full(&node.replica.state));
+
+        // Another leader would have accepted this, because its own disk has room.
+        let command = Command { session: None, write, caller: Caller::Node, time: UnixTime(0) };
+        let index = node.replica.applied_index().next();
+        node.replica.state.store.apply(index, ClusterTime(0), &command).1.unwrap();
+        measure(&mut node);
+        assert_eq!(node.replica.storage.is_full(&node.replica.state), is_full);
+    }
 }
