@@ -188,6 +188,51 @@ fn a_large_revision_arrives_whole_and_bad_requests_get_the_errors_of_etcd() {
     });
 }
 
+/// Ranges, puts and transactions take a shorter way through the server, unless they name an
+/// encoding.
+#[test]
+fn direct_calls_are_answered_like_those_that_tonic_serves() {
+    fn request<T>(message: T, is_direct: bool) -> Request<T> {
+        let mut request = Request::new(message);
+        if !is_direct {
+            request.metadata_mut().insert("grpc-encoding", "identity".parse().unwrap());
+        }
+        request
+    }
+
+    fn describe<T: std::fmt::Debug>(answer: Result<tonic::Response<T>, Status>) -> String {
+        match answer {
+            Ok(response) => format!("{:?}", response.get_ref()),
+            Err(status) => format!("{:?}: {}", status.code(), status.message()),
+        }
+    }
+
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let channel = connect(&cluster, 1).await;
+        put(&channel, "small", vec![1; 10]).await.unwrap();
+        put(&channel, "large", vec![2; 40_000]).await.unwrap();
+        let mut kv = KvClient::new(channel);
+        for (key, revision) in [("small", 0), ("large", 0), ("absent", 0), ("", 0), ("small", 99)] {
+            let range = pb::RangeRequest { key: key.into(), revision, ..Default::default() };
+            let operation = pb::request_op::Request::RequestRange(range.clone());
+            let success = vec![pb::RequestOp { request: Some(operation) }];
+            let txn = pb::TxnRequest { success, ..Default::default() };
+            // No such lease exists, so the put changes nothing.
+            let put = pb::PutRequest { key: key.into(), lease: 7, ..Default::default() };
+            let mut answers = Vec::new();
+            for is_direct in [true, false] {
+                answers.push([
+                    describe(kv.range(request(range.clone(), is_direct)).await),
+                    describe(kv.txn(request(txn.clone(), is_direct)).await),
+                    describe(kv.put(request(put.clone(), is_direct)).await),
+                ]);
+            }
+            assert_eq!(answers[0], answers[1], "key {key:?} at revision {revision}");
+        }
+    });
+}
+
 #[test]
 fn each_renewal_on_a_stream_is_answered_once() {
     let cluster = Cluster::start_with_size(1, 0);

@@ -273,8 +273,8 @@ async fn run_incarnation(
     let corruption = driver.corruption.clone();
     let replay_corruption = driver.replay_corruption.clone();
     driver.start_undo(state.as_mut())?;
-    let meter = DiskMonitor { path: files, old_entries };
-    tokio::spawn(meter.run(metrics.clone(), inbox.reports()));
+    let monitor = DiskMonitor { path: files, old_entries };
+    tokio::spawn(monitor.run(metrics.clone(), inbox.reports()));
     tokio::spawn(capacity::follow_memory(settings.clone(), transport.clone()));
     driver.load(state);
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and

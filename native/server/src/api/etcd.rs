@@ -180,23 +180,29 @@ where
 }
 
 /// Serves a call that needs no [`service`].
-pub(crate) async fn serve_directly(
+///
+/// The future does not keep the `request`, whose headers may share the connection's buffer.
+pub(crate) fn serve_directly(
     api: &Arc<Api>,
     call: DirectCall,
-    headers: &HeaderMap,
+    request: Request,
     context: &CallContext,
     remote: &Remote,
-) -> Response {
+) -> impl Future<Output = Response> + use<> {
     let presence = remote.presence.clone();
     let backend = Backend { api: api.clone(), context: context.clone(), presence };
-    if let Some(status) = refusal_of(&backend, headers, false) {
-        return status.into_http();
-    }
-    match time_limit(headers) {
-        None => call.serve(&backend).await,
-        // The timer is boxed, because it would enlarge the future of every request.
-        Some(limit) => {
-            Box::pin(timeout(limit, call.serve(&backend))).await.unwrap_or_else(|_| timed_out())
+    let refusal = refusal_of(&backend, request.headers(), false);
+    let time_limit = time_limit(request.headers());
+    async move {
+        if let Some(status) = refusal {
+            return status.into_http();
+        }
+        match time_limit {
+            None => call.serve(&backend).await,
+            // The timer is boxed, because it would enlarge the future of every request.
+            Some(limit) => {
+                Box::pin(timeout(limit, call.serve(&backend))).await.unwrap_or_else(|_| timed_out())
+            }
         }
     }
 }

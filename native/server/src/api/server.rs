@@ -451,7 +451,7 @@ impl Connection {
             Ok((context, direct_call)) => {
                 let response = if let Some(call) = direct_call {
                     let api = &self.shared.api;
-                    etcd::serve_directly(api, call, request.headers(), &context, &self.remote).await
+                    etcd::serve_directly(api, call, request, &context, &self.remote).await
                 } else {
                     Box::pin(self.dispatch(request, &context)).await?
                 };

@@ -1,7 +1,7 @@
 //! Serves the most frequent gRPC calls without the router and without tonic's server.
 //!
 //! The gate has received the whole request already. The generated server would copy it into a
-//! buffer of its own, and allocate another one of 8 KiB for the response. Both ways lead to the
+//! buffer of its own, and allocate another one for the response. Both ways lead to the
 //! same methods of [`Backend`], and any request that is unusual still takes the long one, so tonic
 //! alone decides what a malformed call is told.
 

@@ -2,7 +2,11 @@
 //!
 //! Writes and fsyncs succeed on an open file that has lost its name, but a restart would not find
 //! the data. The writer therefore checks the names before it reports a write as durable. That
-//! usually takes one `stat`, because no name has changed if the directory has not.
+//! usually takes one `stat`, because no name has changed if the directory has not. It also reads
+//! the start of the record back, which shows whether another program has written to its segment.
+//!
+//! Corruption of the other files can happen at any moment after a write, so no such check could
+//! exclude it. One of them that has been truncated in place is noticed within a second.
 
 use crate::descriptors;
 use crate::storage::files::datadir::DataDir;
@@ -17,7 +21,7 @@ use std::time::{Duration, Instant, SystemTime};
 /// How many bytes identify a record: its length, checksum and position.
 const FINGERPRINT_BYTES: usize = 16;
 
-/// Two changes to a directory within this time can get the same timestamp.
+/// Two changes to a directory within this time can get the same timestamp on ext4, XFS or Btrfs.
 const TIMESTAMP_TICK: Duration = Duration::from_millis(20);
 
 /// How often each file is checked in any case. That finds one that has been truncated, and any
@@ -90,6 +94,7 @@ impl LiveFiles {
         record: Option<Fingerprint>,
     ) -> Option<&'a Path> {
         let Ok(changed_at) = dir.last_change() else { return Some(dir.log_path()) };
+        // A node that has yet to write anything is checked rarely, and always in full.
         let is_unchanged = record.is_some()
             && self.checked.is_some_and(|(known_change, checked_at)| {
                 known_change == changed_at && checked_at.elapsed() < FULL_CHECK_INTERVAL
