@@ -163,8 +163,8 @@ struct Args {
 
     /// The size of the keys and values, such as 2GiB, at which writes that add to them are
     /// rejected. Each key and lease counts for 32 bytes more, and history does not count. The
-    /// smallest value among the voters applies [default: only what the nodes can hold: a quarter of
-    /// the disk, and as many keys as fit into about 40 % of the memory]
+    /// smallest value among the voters applies [default: only what the nodes can hold: four fifths
+    /// of the available disk space, and as many keys as fit into about 40 % of the memory]
     #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
     quota: Option<u64>,
 
