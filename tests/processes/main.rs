@@ -37,6 +37,7 @@ mod operator;
 mod raised_limits;
 mod readme;
 mod recovery;
+mod releases;
 mod retries;
 mod runbook;
 mod slow_links;
