@@ -230,6 +230,10 @@ struct Args {
     #[arg(long, hide = true, value_name = "FILE")]
     demo_lock: Option<PathBuf>,
 
+    /// For the nodes of `raft-kv demo`: serve the page from this directory, once that exists
+    #[arg(long, hide = true, value_name = "DIR", requires = "demo_lock")]
+    demo_page: Option<PathBuf>,
+
     #[command(flatten)]
     ports: ports::PortArgs,
 
@@ -307,6 +311,8 @@ pub enum Parsed {
         certificates: Vec<AutoCertificate>,
         /// If the node belongs to a demo, the file on which the demo holds a lock.
         demo_lock: Option<PathBuf>,
+        /// If that demo's page is still being built, the directory in which it will appear.
+        demo_page: Option<PathBuf>,
     },
     /// Run `raft-kv demo`.
     Demo(DemoArgs),
@@ -479,6 +485,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         logging,
         certificates: Vec::new(),
         demo_lock: args.demo_lock,
+        demo_page: args.demo_page,
     })
 }
 

@@ -1,7 +1,9 @@
 //! `raft-kv demo`: its nodes can be killed and started again, and none outlives it.
 
 use crate::harness::{CommandOutput, Node, Port, binary, cli_command, is_committed, wait_until};
+use crate::http;
 use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
@@ -94,4 +96,21 @@ fn an_interrupted_demo_stops_its_nodes_and_deletes_its_temporary_data() {
     assert_eq!(demo.process.wait(), 0);
     assert!(!dir.exists());
     demo.wait_until_no_node_listens();
+}
+
+#[test]
+fn page_that_is_built_later_appears_without_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let page_dir = dir.path().join("page");
+    let ports = [Port::claim()];
+    let demo = Node::spawn(demo_command(&ports).arg("--page-dir").arg(&page_dir));
+    demo.lines.wait_for("the instructions", |line| line.starts_with("Ctrl-C"));
+    let index = || http::call(&ports[0].address(), "GET /", "", "").2;
+    assert!(index().contains("still being built"));
+
+    let built = dir.path().join("built");
+    fs::create_dir(&built).unwrap();
+    fs::write(built.join("index.html"), "the page").unwrap();
+    fs::rename(built, page_dir).unwrap();
+    assert_eq!(index(), "the page");
 }

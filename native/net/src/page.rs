@@ -31,9 +31,19 @@ pub enum ServedBy {
     Cli,
 }
 
-/// The name and content of each file that `cargo xtask web` writes. The default has no files.
-#[derive(Clone, Copy, Default)]
-pub struct Page(pub &'static [(&'static str, &'static [u8])]);
+/// The name and content of each file that `cargo xtask web` writes.
+pub type PageFiles = &'static [(&'static str, &'static [u8])];
+
+/// Provides the files of the page. The function is called for each request, so its files may change
+/// while a node runs. The default has no files.
+#[derive(Clone, Copy)]
+pub struct Page(pub fn() -> PageFiles);
+
+impl Default for Page {
+    fn default() -> Self {
+        Self(|| &[])
+    }
+}
 
 impl Page {
     /// Responds with a file, or with an error in the format of a node's HTTP API.
@@ -97,7 +107,7 @@ impl Page {
     }
 
     fn content(self, name: &str) -> Option<&'static [u8]> {
-        self.0.iter().find(|(file, _)| *file == name).map(|(_, bytes)| *bytes)
+        self.0().iter().find(|(file, _)| *file == name).map(|(_, bytes)| *bytes)
     }
 }
 
@@ -120,7 +130,7 @@ fn mark(index: &[u8], by: ServedBy) -> String {
 
 impl fmt::Debug for Page {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|(name, _)| name)).finish()
+        f.debug_list().entries(self.0().iter().map(|(name, _)| name)).finish()
     }
 }
 
@@ -128,12 +138,13 @@ impl fmt::Debug for Page {
 mod tests {
     use super::*;
 
-    const PAGE: Page = Page(&[
+    const FILES: PageFiles = &[
         ("boot.js", b"plain"),
         ("boot.js.gz", b"gzipped"),
         ("index.html", include_bytes!("../../../web/index.html")),
         ("index.html.gz", b"gzipped"),
-    ]);
+    ];
+    const PAGE: Page = Page(|| FILES);
 
     fn get(path: &str, encodings: &str) -> Response<Bytes> {
         let request = Request::get(path).header(header::ACCEPT_ENCODING, encodings);

@@ -66,7 +66,7 @@ pub use options::{
 };
 pub use raft_kv_core::config::{Retention, Timing};
 pub use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
-pub use raft_kv_net::page::Page;
+pub use raft_kv_net::page::{Page, PageFiles};
 pub use storage::system::process::ProcessMemory;
 
 /// Reads and prepares data directories from outside a node. These functions block.

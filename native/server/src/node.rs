@@ -240,7 +240,7 @@ async fn run_incarnation(
         warn!("{warning}");
     }
     if data_loss.is_none() {
-        if !control.hooks.page.0.is_empty() {
+        if !control.hooks.page.0().is_empty() {
             let scheme = if options.tls.is_some() { "https" } else { "http" };
             info!("the web page is at {scheme}://{}/", options.client_address());
         }

@@ -9,5 +9,5 @@ include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
 fn main() -> ExitCode {
     resolver::configure();
-    raft_kv_cli::main(std::env::args_os().collect(), Page(PAGE))
+    raft_kv_cli::main(std::env::args_os().collect(), Page(|| PAGE))
 }

@@ -27,4 +27,7 @@ pub struct DemoArgs {
     #[arg(long, value_name = "PORT,...", value_delimiter = ',', default_value = "8001,8002,8003")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     pub ports: Vec<u16>,
+    /// Serve the page from this directory, once that exists, instead of the embedded one
+    #[arg(long, hide = true, value_name = "DIR")]
+    pub page_dir: Option<PathBuf>,
 }

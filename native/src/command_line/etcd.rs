@@ -100,7 +100,13 @@ pub(super) fn parse(
     let translated = Settings::collect(arguments, environment).and_then(translate);
     let (options, logging, certificates) = translated.map_err(ExitError::usage)?;
     options.validate()?;
-    Ok(Parsed::Run { options: Box::new(options), logging, certificates, demo_lock: None })
+    Ok(Parsed::Run {
+        options: Box::new(options),
+        logging,
+        certificates,
+        demo_lock: None,
+        demo_page: None,
+    })
 }
 
 /// Wraps `text` like clap's own help.

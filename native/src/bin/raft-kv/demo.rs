@@ -25,7 +25,7 @@ macro_rules! say {
 }
 
 /// Runs the demo until a signal stops it.
-pub(crate) async fn run(DemoArgs { dir, ports }: DemoArgs) -> Result<(), ExitError> {
+pub(crate) async fn run(DemoArgs { dir, ports, page_dir }: DemoArgs) -> Result<(), ExitError> {
     let mut stop = StopSignals::new().map_err(ExitError::cannot_start)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(ExitError::cannot_start)?;
     if let Some(port) = ports.iter().find(|port| TcpStream::connect(("localhost", **port)).is_ok())
@@ -35,7 +35,7 @@ pub(crate) async fn run(DemoArgs { dir, ports }: DemoArgs) -> Result<(), ExitErr
              choose others with --ports"
         )));
     }
-    let demo = Demo::new(dir, &ports)?;
+    let demo = Demo::new(dir, &ports, page_dir)?;
     let (sender, mut output) = mpsc::channel(64);
     let nodes = (1..=ports.len()).map(|id| Node::start(&demo, id, sender.clone()));
     // The nodes are dropped, and so killed, before the demo removes its directory.
@@ -93,6 +93,8 @@ struct Demo {
     /// The nodes' addresses, in the order of their IDs.
     addresses: Vec<String>,
     dir: PathBuf,
+    /// Where the page will appear, if it is still being built.
+    page_dir: Option<PathBuf>,
     _lock: File,
     /// Removes `dir` when it is dropped, unless the user has chosen the directory.
     temporary: Option<tempfile::TempDir>,
@@ -100,7 +102,11 @@ struct Demo {
 
 impl Demo {
     /// Creates the directory, and takes the lock.
-    fn new(dir: Option<PathBuf>, ports: &[u16]) -> Result<Self, ExitError> {
+    fn new(
+        dir: Option<PathBuf>,
+        ports: &[u16],
+        page_dir: Option<PathBuf>,
+    ) -> Result<Self, ExitError> {
         let program = env::current_exe().map_err(|error| {
             ExitError::other(format!("cannot locate this program ({error}); is /proc mounted?"))
         })?;
@@ -123,7 +129,7 @@ impl Demo {
             TryLockError::Error(error) => unusable(error),
         })?;
         let addresses = ports.iter().map(|port| format!("localhost:{port}")).collect();
-        Ok(Self { program, addresses, dir, _lock: lock, temporary })
+        Ok(Self { program, addresses, dir, page_dir, _lock: lock, temporary })
     }
 
     fn page(&self) -> String {
@@ -135,6 +141,9 @@ impl Demo {
         command.args(["--id", &id.to_string(), "--cluster", &self.addresses.join(",")]);
         command.arg("--data-dir").arg(self.dir.join(format!("node-{id}")));
         command.arg("--demo-lock").arg(self.dir.join(LOCK));
+        if let Some(page_dir) = &self.page_dir {
+            command.arg("--demo-page").arg(page_dir);
+        }
         command
     }
 

@@ -6,6 +6,7 @@
 mod allocator;
 mod console;
 mod demo;
+mod page;
 #[path = "../resolver/mod.rs"]
 mod resolver;
 
@@ -18,8 +19,6 @@ use std::{env, io};
 use tokio::runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
-
-include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
 fn main() -> ExitCode {
     resolver::configure();
@@ -47,11 +46,11 @@ async fn run() -> Result<(), ExitError> {
         }
         Parsed::Task(task) => task.run(),
         Parsed::Demo(arguments) => demo::run(arguments).await,
-        Parsed::Run { options, logging, certificates, demo_lock } => {
+        Parsed::Run { options, logging, certificates, demo_lock, demo_page } => {
             certificates.iter().try_for_each(raft_kv::AutoCertificate::create)?;
             let demo_end = demo_lock.as_deref().map(demo::wait_for_end).transpose()?;
             let console = Console::start(&logging).map_err(ExitError::cannot_start)?;
-            let result = serve(*options, console.clone(), demo_end).await;
+            let result = serve(*options, page::choose(demo_page), console.clone(), demo_end).await;
             console.flush();
             result
         }
@@ -61,6 +60,7 @@ async fn run() -> Result<(), ExitError> {
 /// Runs a node until a signal, an error or the end of its demo stops it.
 async fn serve(
     options: NodeOptions,
+    page: Page,
     console: Console,
     mut demo_end: Option<oneshot::Receiver<()>>,
 ) -> Result<(), ExitError> {
@@ -69,7 +69,7 @@ async fn serve(
     let hooks = Hooks {
         console: raft_kv_server::Console::new(move |line| console.print(line)),
         notifies_systemd: true,
-        page: Page(PAGE),
+        page,
         memory: Some(Arc::new(allocator::Gauge(ProcessMemory::open()))),
     };
     let node = Node::spawn(options, hooks)?;
