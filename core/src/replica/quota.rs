@@ -254,7 +254,9 @@ impl Quotas {
             // As a voter, it would lower the limit on the disks until the store is full.
             let used_bytes = state.store.footprint().used_bytes();
             let excess_bytes = used_bytes.saturating_sub(state.store.disk_limit()?);
-            let bytes = storage.counted_bytes(state).saturating_sub(excess_bytes);
+            // Equal disks have unequal room, because each node sizes its reserve by its own files.
+            let margin_bytes = excess_bytes.saturating_add(storage.counted_reserve_bytes());
+            let bytes = storage.counted_bytes(state).saturating_sub(margin_bytes);
             let disk = self.reports.get(&node)?.last_disk()?;
             return is_too_small(disk.size, bytes).then_some(QuotaMessage::RefusedDisk(bytes));
         }

@@ -219,6 +219,11 @@ impl Storage {
         }
     }
 
+    /// What the reserve has taken from that capacity.
+    pub(super) fn counted_reserve_bytes(&self) -> u64 {
+        if self.space.is_measured() { self.space.reserve_bytes() } else { 0 }
+    }
+
     pub(super) fn is_short(&self) -> bool {
         self.space.is_short()
     }

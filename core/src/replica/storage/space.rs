@@ -165,6 +165,11 @@ impl Space {
         self.stated.is_none()
     }
 
+    /// The size that the reserve should have.
+    pub(super) fn reserve_bytes(&self) -> u64 {
+        self.reserve_bytes
+    }
+
     /// Takes a measurement of a node whose undo history has `undo_bytes`, and whose keys would need
     /// a base of `base_bytes`.
     pub(super) fn on_measured(
