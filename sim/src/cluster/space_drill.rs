@@ -7,6 +7,7 @@
 use crate::checker::{Check, CheckFailure, Property, ensure};
 use crate::cluster::Sim;
 use crate::cluster::checkpoints::unwanted;
+use crate::network::{Flight, Packet};
 use crate::node::Node;
 use crate::options::ROOMY_BYTES;
 use crate::queue::Event;
@@ -17,7 +18,7 @@ use raft_kv_core::api::{Caller, Condition, Delete, KeyRange, Op, Txn, Write};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{NodeId, Revision};
 use raft_kv_core::replica::storage::{DiskSpace, StorageInput};
-use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::replica::{Input, PeerBody, QuotaMessage, Replica};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::Snapshot;
@@ -125,6 +126,7 @@ impl Sim {
         let data_bytes =
             2 * store.footprint().total_bytes() + VALUES * (VALUE_BYTES as u64 + KEY_BYTES);
         let segment_bytes = self.options.disk.segment_bytes.max(SEGMENT_BYTES_MIN);
+        self.lose_reports_about_disks();
         let has_two_disks = self.storage_random.chance(400_000);
         self.coverage.sometimes.hit_if(has_two_disks, Point::SpaceDrillWithTwoDisks);
         for id in self.drilled_nodes() {
@@ -148,6 +150,21 @@ impl Sim {
             retry_at: self.now,
         });
         self.on_space_drill_step().map(|()| true)
+    }
+
+    /// Drops the reports that are still in flight. One that the fault phase has delayed would lower
+    /// the limit until the next arrives, and the drill would take the store for full too early.
+    fn lose_reports_about_disks(&mut self) {
+        let is_report = |flight: &&Flight| match &flight.packet {
+            Packet::Peer(envelope) => {
+                matches!(envelope.body, PeerBody::Quota(QuotaMessage::Disk(_)))
+            }
+            Packet::Request { .. } | Packet::Response { .. } => false,
+        };
+        let ids = Vec::from_iter(self.queue.flights().filter(is_report).map(|flight| flight.id));
+        for id in ids {
+            self.queue.take_flight(id);
+        }
     }
 
     fn drilled_nodes(&self) -> Vec<NodeId> {
