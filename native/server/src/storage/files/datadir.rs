@@ -25,14 +25,15 @@ use crate::error::NodeError;
 use crate::identity::Identity;
 use crate::storage::files::layout;
 use crate::storage::files::name::{IDENTITY, Name, RESERVE, WAL_LINK, own_files};
+use crate::storage::system::limits::modified_at;
 use raft_kv_core::id::EntryId;
+use raft_kv_core::time::UnixTime;
 use rustix::fs::OFlags;
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::SystemTime;
 use tracing::warn;
 
 /// Files and directories are for their owner alone, because they hold all keys and values.
@@ -106,13 +107,13 @@ impl DataDir {
     }
 
     /// Like [`DataDir::check_in_place`], and returns when a file last got or lost a name here.
-    pub(in crate::storage) fn last_change(&self) -> io::Result<SystemTime> {
+    pub(in crate::storage) fn last_change(&self) -> io::Result<UnixTime> {
         let log_change = self.log.as_ref().map(|log| log.last_change()).transpose()?;
         let now = fs::metadata(&self.path)?;
         if (now.dev(), now.ino()) != self.inode {
             return Err(io::Error::other("the directory was replaced"));
         }
-        Ok(now.modified()?.max(log_change.unwrap_or(SystemTime::UNIX_EPOCH)))
+        Ok(modified_at(&now).max(log_change.unwrap_or_default()))
     }
 
     /// Makes the node's files private, in case they were copied here with a wider mode. The mode of

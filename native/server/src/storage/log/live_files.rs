@@ -12,11 +12,13 @@ use crate::descriptors;
 use crate::storage::files::datadir::DataDir;
 use crate::storage::files::name::{Name, own_files};
 use raft_kv_core::id::EntryId;
+use raft_kv_core::time::UnixTime;
+use raft_kv_net::clock::wall_time;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// How many bytes identify a record: its length, checksum and position.
 const FINGERPRINT_BYTES: usize = 16;
@@ -32,7 +34,7 @@ const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct LiveFiles {
     files: Vec<LiveFile>,
     /// The directory's timestamp when each file was last found in place, and when that was.
-    checked: Option<(SystemTime, Instant)>,
+    checked: Option<(UnixTime, Instant)>,
 }
 
 struct LiveFile {
@@ -100,7 +102,7 @@ impl LiveFiles {
                 known_change == changed_at && checked_at.elapsed() < FULL_CHECK_INTERVAL
             });
         if !is_unchanged {
-            let is_settled = changed_at.elapsed().is_ok_and(|age| age >= TIMESTAMP_TICK);
+            let is_settled = changed_at <= wall_time() - TIMESTAMP_TICK;
             self.checked = is_settled.then(|| (changed_at, Instant::now()));
         }
         let is_intact = |live: &LiveFile| (is_unchanged || live.is_in_place()) && live.has(record);

@@ -3,14 +3,16 @@
 use crate::storage::files::name::{Name, RESERVE, WAL_LINK};
 use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
 use raft_kv_core::replica::storage::{DiskSpace, Volume};
+use raft_kv_core::time::UnixTime;
 use raft_kv_core::wal::SEGMENT_BYTES;
+use raft_kv_net::clock::wall_time;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
 use std::cell::Cell;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use std::{fs, io};
 
 /// The memory that is assumed where the system does not report any, in bytes.
@@ -77,14 +79,14 @@ pub(crate) struct DiskMeter {
 struct Listing {
     files: OwnFiles,
     /// When the directory had last gained or lost a file, and what was free on its disk.
-    modified_at: SystemTime,
+    modified_at: UnixTime,
     free_bytes: u64,
 }
 
 impl DiskMeter {
     /// See [`measure_disks`].
     pub(crate) fn measure(&mut self, data_dir: &Path, retired_bytes: u64) -> Option<DiskSpace> {
-        let modified_at = fs::metadata(data_dir).and_then(|metadata| metadata.modified()).ok();
+        let modified_at = fs::metadata(data_dir).ok().as_ref().map(modified_at);
         let mut data = measure_volume(data_dir)?;
         // A file can grow or shrink without a change to the directory, but not without one to the
         // free space.
@@ -99,8 +101,7 @@ impl DiskMeter {
             data = measure_volume(data_dir)?;
             let after = OwnFiles::measure(data_dir);
             // A change within the same tick of the file system's clock would go unnoticed.
-            let settled_at = modified_at
-                .filter(|time| time.elapsed().is_ok_and(|age| age >= TIMESTAMP_RESOLUTION));
+            let settled_at = modified_at.filter(|time| *time <= wall_time() - TIMESTAMP_RESOLUTION);
             let stable = before.filter(|_| before == after).zip(settled_at);
             let free_bytes = data.free_bytes;
             self.listing =
@@ -121,6 +122,13 @@ impl DiskMeter {
             segment_bytes: SEGMENT_BYTES,
         })
     }
+}
+
+/// When a file was last modified. For a directory, that is when a file last got or lost a name.
+pub(in crate::storage) fn modified_at(metadata: &fs::Metadata) -> UnixTime {
+    let seconds = u64::try_from(metadata.mtime()).unwrap_or(0);
+    let micros = metadata.mtime_nsec().cast_unsigned() / 1_000;
+    UnixTime(seconds.saturating_mul(1_000_000).saturating_add(micros))
 }
 
 /// The space of the file system that has `path`, if it reports any.
@@ -203,7 +211,7 @@ mod tests {
         let path = directory.path();
         let value_file = |number| path.join(format!("values-{number:016x}.val"));
         fs::write(value_file(1), [0; 100]).unwrap();
-        fs::File::open(path).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        fs::File::open(path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
         let mut meter = DiskMeter::default();
         assert_eq!(meter.measure(path, 0).unwrap().store_bytes, 100);
         assert!(meter.listing.is_some());
