@@ -168,6 +168,7 @@ impl Sim {
         effects.fetches.into_iter().for_each(|fetch| self.begin_fetch(index, fetch));
         for (stream, response) in effects.watch {
             self.fuzz_client.on_watch_response(stream, &response);
+            self.extend_space_drill(&response);
             if let Some(client) = self.clients.connections.on_watched(stream, response) {
                 self.wake_client(client);
             }

@@ -14,7 +14,9 @@ use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::undo::Shortage;
 use crate::volumes::{FileSystem, Volumes};
-use raft_kv_core::api::{Caller, Condition, Delete, KeyRange, Op, Txn, Write};
+use raft_kv_core::api::{
+    Caller, Condition, Delete, KeyRange, Op, Txn, WatchEvent, WatchResponse, Write,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{NodeId, Revision};
 use raft_kv_core::replica::storage::{DiskSpace, StorageInput};
@@ -81,7 +83,7 @@ enum Phase {
     Deleting(u64),
     /// It adds a key.
     Resuming,
-    /// It deletes all its keys, on large disks.
+    /// It deletes all its keys, on large disks, and waits until the watches have delivered that.
     CleaningUp,
 }
 
@@ -177,6 +179,9 @@ impl Sim {
         for index in 0..self.nodes.len() {
             self.report_volumes(index)?;
         }
+        if matches!(drill.phase, Phase::Filling | Phase::Updating(_)) {
+            self.enlarge_outvoted_disks();
+        }
         ensure(self.now < drill.deadline, Property::Liveness, || self.describe_drill(&drill))?;
 
         if let Some(leader) = self.leader().filter(|_| self.has_converged()) {
@@ -186,6 +191,8 @@ impl Sim {
             let may_fail = matches!(drill.phase, Phase::Insisting(_));
             let is_done = if may_fail {
                 self.checker.unanswered(id).is_none()
+            } else if drill.phase == Phase::CleaningUp && self.has_lagging_watch() {
+                false
             } else {
                 drill.pending.as_ref().is_none_or(|(_, before)| revision > *before)
             };
@@ -222,6 +229,45 @@ impl Sim {
         self.space_drill = SpaceDrill::Running(drill);
         self.queue.at(self.now + self.options.timing.heartbeat_interval, Event::SpaceDrill);
         Ok(())
+    }
+
+    fn has_lagging_watch(&self) -> bool {
+        self.nodes.iter().any(|node| node.is_up() && !self.checker.have_watches_caught_up(node.id))
+    }
+
+    /// Gives the last phase more time whenever a watch delivers changes. A watch with a window of
+    /// one change needs several recovery periods for all those of the drill.
+    pub(super) fn extend_space_drill(&mut self, response: &WatchResponse) {
+        if let SpaceDrill::Running(drill) = &mut self.space_drill
+            && let Some(faults) = &self.options.faults
+            && drill.phase == Phase::CleaningUp
+            && matches!(response.event, WatchEvent::Changes { .. })
+        {
+            drill.deadline = self.now + faults.recovery_timeout;
+        }
+    }
+
+    /// Acts as the operator of a node that is full because it needs a far larger reserve than a
+    /// majority does, as it may with journal blocks of one record.
+    ///
+    /// The limit follows the room of a majority, so such a node rightly stops. On a real cluster,
+    /// its small disk would bound the limit as well. But these nodes have seen larger disks, and
+    /// take the small ones for a passing shortage.
+    fn enlarge_outvoted_disks(&mut self) {
+        let reserve_of = |node: &Node| Some(node.volumes.as_ref()?.space().reserve_bytes);
+        let mut reserves = Vec::from_iter(self.nodes.iter().filter_map(reserve_of));
+        reserves.sort_unstable();
+        let Some(&usual_bytes) = reserves.get(reserves.len() / 2) else { return };
+        for node in &mut self.nodes {
+            let is_full = node.replica().is_some_and(|replica| replica.full_disk().is_some());
+            let excess_bytes = reserve_of(node).unwrap_or(0).saturating_sub(usual_bytes);
+            if let Some(volumes) = &mut node.volumes
+                && is_full
+                && excess_bytes > volumes.data.total_bytes / 16
+            {
+                volumes.data.total_bytes *= 2;
+            }
+        }
     }
 
     /// Gives a node a measurement of its disks, and tells it whether its log is full.
@@ -320,7 +366,8 @@ impl Sim {
             Phase::Filling => "a put fails although the store is not full",
             Phase::Updating(_) => "an update that does not grow the full store fails",
             Phase::Insisting(_) => "a put on full disks is never answered",
-            Phase::Deleting(_) | Phase::CleaningUp => "a delete fails on full disks",
+            Phase::Deleting(_) => "a delete fails on full disks",
+            Phase::CleaningUp => "a delete fails, or a watch does not deliver it",
             Phase::Resuming => "writes do not resume although there is space again",
         };
         let stored_bytes = self.leader().map(|leader| leader.store_status().stored_bytes);

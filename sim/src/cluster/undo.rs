@@ -60,7 +60,13 @@ impl Sim {
         let (Some(replica), Some((_, undo))) = (&node.replica, &mut node.undo) else {
             return Ok(());
         };
-        let Some(settings) = replica.undo_settings() else { return Ok(()) };
+        let Some(settings) = replica.undo_settings() else {
+            // A later start with undo finds this admission in its log (seed 133209940).
+            if replica.raft().inspect().is_admitted_by(replica.applied_index()) {
+                undo.note_admission(true, replica.store().compact_revision());
+            }
+            return Ok(());
+        };
         for event in &effects.events {
             if let RaftEvent::SnapshotInstalled { last, .. } = event {
                 undo.excuse(self.checker.compacted_at(last.index));
