@@ -209,7 +209,10 @@ impl<'a> Site<'a> {
                 continue;
             }
             let is_mismatch = self.directory_of(from).cluster != self.directory_of(to).cluster;
-            let is_linked = !is_mismatch && self.directory_of(to).node == node;
+            let is_linked = !is_mismatch
+                && self.directory_of(to).node == node
+                && !self.has_link_to_namesake(from, to)
+                && !self.has_link_to_namesake(to, from);
             for (own, other) in [(from, to), (to, from)] {
                 if is_mismatch {
                     self.process_of(own).fence.on_mismatch(&address(other));
@@ -219,6 +222,14 @@ impl<'a> Site<'a> {
                 }
             }
         }
+    }
+
+    /// Whether machine `own` has a link to a node with the same ID as that on `other`. Real links
+    /// refuse a second process while the first one responds (seed 133306338).
+    fn has_link_to_namesake(&self, own: usize, other: usize) -> bool {
+        let node = self.directory_of(other).node;
+        let mut linked = self.links.range((own, 0)..(own + 1, 0));
+        linked.any(|(_, peer)| self.directory_of(*peer).node == node)
     }
 
     /// Returns whether the node has acknowledged a write.
