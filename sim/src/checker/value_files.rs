@@ -33,9 +33,8 @@ impl Checker {
         // Files are rewritten once more than half of them is dead, unless they cannot be read.
         let is_corrupt =
             files.corruption().is_some() || store.values().corrupt_files().next().is_some();
-        let may_wait =
-            limits.collected_bytes_per_key > 0 || store.oldest().0 < store.compact_revision();
-        if checkpoint.had_room && !files.needs_flush() && !is_corrupt && !may_wait {
+        let may_wait = limits.collected_bytes_per_key > 0;
+        if checkpoint.could_collect_all && !files.needs_flush() && !is_corrupt && !may_wait {
             ensure(dead_bytes <= stored_bytes / 2, Property::ValueFiles, || {
                 format!(
                     "the checkpoint {last} of node {node} keeps {stored_bytes} bytes of values, of \

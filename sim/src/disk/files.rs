@@ -47,8 +47,8 @@ pub(super) struct Files {
 pub(crate) struct Checkpoint {
     /// Its store lists those files.
     pub(crate) snapshot: Arc<Snapshot>,
-    /// Whether the disk had room for every rewrite.
-    pub(crate) had_room: bool,
+    /// Whether the disk had room for every rewrite, and no undo history needed a dead value.
+    pub(crate) could_collect_all: bool,
 }
 
 /// A snapshot file, which is encoded only when it is read. Most are never read, and an unencoded
@@ -122,24 +122,27 @@ impl Files {
     }
 
     /// Writes the files for a local snapshot. While there are faults, every other one has
-    /// little room for rewrites. Returns whether this one had enough.
+    /// little room for rewrites. Returns whether this one [could collect
+    /// everything](Checkpoint::could_collect_all).
     pub(super) fn write_files(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
         let has_room = self.free_bytes.is_none()
             && (self.always_has_room || meta.last.index.0.is_multiple_of(2));
         let free_bytes = if has_room { u64::MAX } else { store.checkpoint_bytes() + 1_000 };
         let free_bytes = self.free_bytes.unwrap_or(free_bytes);
+        // A checkpoint can give up undo history after it has chosen its rewrites (seed 133304467).
+        let has_undo_history = store.oldest().0 < store.compact_revision();
         store.write_files(&mut self.values, free_bytes).expect("the disk has space");
-        has_room
+        has_room && !has_undo_history
     }
 
     pub(super) fn execute(&mut self, op: Op) {
         match op {
             Op::StoreSnapshot(mut snapshot) => {
-                let had_room = self.write_files(&mut snapshot);
+                let could_collect_all = self.write_files(&mut snapshot);
                 self.values.on_stored(&snapshot.store.files());
                 let snapshot: Arc<Snapshot> = snapshot.into();
                 self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.clone()));
-                self.unreported = Some(Checkpoint { snapshot, had_room });
+                self.unreported = Some(Checkpoint { snapshot, could_collect_all });
             }
             Op::Receive { offset: 0, bytes } => self.received = vec![bytes],
             Op::Receive { bytes, .. } => self.received.push(bytes),
