@@ -283,7 +283,7 @@ fn invalid_part_sequences_are_rejected_despite_a_valid_checksum() {
     assert!(decode(&snapshot_of(whole)).is_ok());
     let too_long: &[u8] = &[&a[..], &[0]].concat();
     let change = |new: Version, base: Option<Version>| change_part(&new, 0, base.as_ref());
-    let wrong: [(&str, &[&[u8]]); 24] = [
+    let wrong: [(&str, &[&[u8]]); 25] = [
         ("no parts", &[]),
         ("no start", &[&a, &b]),
         ("two starts", &[&start, &start]),
@@ -298,6 +298,10 @@ fn invalid_part_sequences_are_rejected_despite_a_valid_checksum() {
         ("descending changes", &[&start, &d, &c]),
         ("a compacted change", &[&start, &change(put(1, 4), None)]),
         ("a future change", &[&start, &change(put(1, 10), None)]),
+        (
+            "a change without a successor",
+            &[&start, &change(Version { sub: u64::MAX, ..put(1, 6) }, None)],
+        ),
         ("a base of another key", &[&start, &change(put(1, 6), Some(put(2, 2)))]),
         ("a base that is compacted", &[&start, &change(put(1, 5), Some(put(1, 2)))]),
         ("a second base", &[&start, &a, &change(put(1, 6), Some(put(1, 2)))]),

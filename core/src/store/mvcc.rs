@@ -495,7 +495,9 @@ impl Mvcc {
     ) -> Option<Written> {
         let compacted = self.compacted;
         let position = data.position;
+        // A walk over the history could not step past the highest number of a change.
         let is_valid = (Position::start_of(compacted)..self.next).contains(&position)
+            && position.sub < u64::MAX
             && self.history.last_position() < Some(position)
             && (data.is_live() || data.lease == LeaseId::NONE);
         if !is_valid {

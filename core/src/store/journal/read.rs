@@ -95,6 +95,7 @@ impl<'a> Reader<'a> {
                 }
                 from = position.next();
             }
+            self.check_progress(from > first)?;
             if self.blocks_left == 0 {
                 return Ok(Some(from));
             }
@@ -123,6 +124,7 @@ impl<'a> Reader<'a> {
                 (start..before).contains(&record.mark.position) && record.key == key
             });
             let Some(record) = found else {
+                self.check_progress(records[0].mark.position < before)?;
                 before = records[0].mark.position;
                 // The block may have only a part of its first revision.
                 if self.blocks_left == 0 && before > start && before.revision.next() < end {
@@ -131,7 +133,9 @@ impl<'a> Reader<'a> {
                 continue;
             };
             let (new, replaced) = record.change().map_err(|Corrupt| self.corruption())?;
-            before = replaced.as_ref().map_or(new.position, |old| old.position.next());
+            let earlier = replaced.as_ref().map_or(new.position, |old| old.position.next());
+            self.check_progress(earlier < before)?;
+            before = earlier;
             let first = replaced.filter(|old| old.position < start);
             for version in [Some(new), first].into_iter().flatten() {
                 let revision = version.position.revision;
@@ -216,6 +220,12 @@ impl<'a> Reader<'a> {
     fn open_file(&self) -> (&'a ChangeFile, &[RecordBlock]) {
         let (index, blocks) = self.file.as_ref().expect("a file is open");
         (&self.files[*index], blocks)
+    }
+
+    /// A search would never end in a file whose records contradict its table, or whose versions
+    /// form a cycle, although its checksums are valid. Fuzzing found that.
+    fn check_progress(&self, has_moved: bool) -> Result<(), ReadError> {
+        if has_moved { Ok(()) } else { Err(self.corruption()) }
     }
 
     fn corruption(&self) -> ReadError {
