@@ -4,9 +4,13 @@
 //! These tests use random input from a fixed seed and take a few seconds. `cargo xtask fuzz` runs
 //! the same checks with coverage guidance, and its findings are kept here as regression tests.
 
+#[path = "properties/archives.rs"]
+mod archives;
 #[cfg(feature = "nodes")]
 #[path = "properties/arguments.rs"]
 mod arguments;
+#[path = "properties/checkpoints.rs"]
+mod checkpoints;
 #[path = "common/cluster.rs"]
 mod cluster;
 #[path = "properties/commands.rs"]
@@ -60,6 +64,16 @@ fn corrupted_log_is_rejected_or_recovers_a_written_state() {
 #[test]
 fn snapshots_are_rejected_or_round_trip() {
     for_any_bytes(100_000, 200, snapshots::check);
+}
+
+#[test]
+fn damaged_checkpoints_are_rejected_or_read_without_a_panic() {
+    for_any_bytes(20_000, 600, checkpoints::check);
+}
+
+#[test]
+fn segments_of_an_archive_are_rejected_or_replayed() {
+    for_any_bytes(20_000, 400, archives::check);
 }
 
 #[cfg(feature = "nodes")]

@@ -1,8 +1,12 @@
 //! Entry points for coverage-guided fuzzing. The `properties` test target runs the same checks on
 //! seeded random input.
 
+#[path = "../../tests/properties/archives.rs"]
+mod archives;
 #[path = "../../tests/properties/arguments.rs"]
 mod arguments;
+#[path = "../../tests/properties/checkpoints.rs"]
+mod checkpoints;
 #[path = "../../tests/common/cluster.rs"]
 mod cluster;
 #[path = "../../tests/properties/commands.rs"]
@@ -31,9 +35,19 @@ mod snapshots;
 #[path = "../../tests/common/tape.rs"]
 mod tape;
 
+/// Fuzzes the decoder and the replay of an archive's segments.
+pub fn archives(bytes: &[u8]) {
+    archives::check(bytes);
+}
+
 /// Fuzzes the command-line parsers.
 pub fn arguments(bytes: &[u8]) {
     arguments::check(bytes);
+}
+
+/// Fuzzes the readers of manifests, journal files and value files.
+pub fn checkpoints(bytes: &[u8]) {
+    checkpoints::check(bytes);
 }
 
 /// Fuzzes the command decoder and the store.

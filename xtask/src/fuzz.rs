@@ -9,11 +9,11 @@ use std::process::Command;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask fuzz --minutes M [TARGET]...
 
-Runs each fuzz target for M minutes (a whole number): arguments, commands,
-etcd_snapshots, frames, http, logs, peers, snapshots. Needs a C++ compiler.
-Installs a nightly toolchain with rustup, and cargo-fuzz into target/tools. The
-corpus is kept in fuzz/corpus. If a target fails, its input is saved in
-fuzz/artifacts and the exit status is 1.
+Runs each fuzz target for M minutes (a whole number): archives, arguments,
+checkpoints, commands, etcd_snapshots, frames, http, logs, peers, snapshots.
+Needs a C++ compiler. Installs a nightly toolchain with rustup, and cargo-fuzz
+into target/tools. The corpus is kept in fuzz/corpus. If a target fails, its
+input is saved in fuzz/artifacts and the exit status is 1.
 
   cargo xtask fuzz --minutes 10
   cargo xtask fuzz --minutes 60 peers
@@ -22,8 +22,18 @@ fuzz/artifacts and the exit status is 1.
 const USAGE: &str = "a duration is required: `cargo xtask fuzz --minutes M [TARGET]...`";
 
 /// The files in fuzz/fuzz_targets.
-const TARGETS: [&str; 8] =
-    ["arguments", "commands", "etcd_snapshots", "frames", "http", "logs", "peers", "snapshots"];
+const TARGETS: [&str; 10] = [
+    "archives",
+    "arguments",
+    "checkpoints",
+    "commands",
+    "etcd_snapshots",
+    "frames",
+    "http",
+    "logs",
+    "peers",
+    "snapshots",
+];
 
 /// Limits on input size (bytes), time per input (seconds) and memory (MiB). Exceeding the time or
 /// memory limit counts as a failure.
