@@ -77,7 +77,7 @@ pub(crate) fn build(profile: Profile) -> Result {
 }
 
 /// The slow part of [`build`], which leaves web/dist untouched.
-pub(crate) fn compile(profile: Profile) -> Result {
+fn compile(profile: Profile) -> Result {
     tools::rust_target(tools::WASM)?;
     let mut command = match profile {
         Profile::Quick => cargo(["build"]),
@@ -89,7 +89,7 @@ pub(crate) fn compile(profile: Profile) -> Result {
 }
 
 /// Writes the compiled module, its JavaScript bindings and the static files to web/dist.
-pub(crate) fn bundle(profile: Profile) -> Result {
+fn bundle(profile: Profile) -> Result {
     let target = run::target_dir()?;
     let bindings = target.join("page");
     let _ = fs::remove_dir_all(&bindings);
