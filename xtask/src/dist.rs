@@ -312,6 +312,6 @@ pub(crate) fn write(path: &Path, text: &str) -> Result {
     fs::write(path, text).map_err(file_error(path))
 }
 
-fn create_parent(path: &Path) -> Result {
+pub(crate) fn create_parent(path: &Path) -> Result {
     path.parent().map_or(Ok(()), |dir| fs::create_dir_all(dir).map_err(file_error(dir)))
 }

@@ -14,6 +14,7 @@ mod fuzz;
 mod host_tests;
 mod injected;
 mod mutants;
+mod next_version;
 mod project;
 mod release;
 mod run;
