@@ -4,7 +4,7 @@ use crate::calls::TIMEOUT;
 use crate::grpc::WINDOW_BYTES;
 use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_kv_etcd_api::etcdserverpb::{StatusRequest, StatusResponse};
-use raft_kv_launcher::{Cluster, Port, Process, member_flags};
+use raft_kv_launcher::{Cluster, Port, Process, cli_command, member_flags, with_memory};
 use raft_kv_net::certificates::{self, CA, CertificatePaths, NODE, certificate_path, key_path};
 use raft_kv_net::tls::issue::Authority;
 use raft_kv_net::tls::{Connector, TlsError};
@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, io};
+use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
@@ -65,11 +66,21 @@ pub(crate) struct Programs {
     pub(crate) etcd: PathBuf,
 }
 
+/// How the nodes of raft-kv differ from those that an operator gets by default.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Settings {
+    /// Further flags for each node.
+    pub(crate) flags: Vec<String>,
+    /// The limit on each node's memory.
+    pub(crate) memory_kib: Option<u64>,
+}
+
 /// A running cluster. Dropping it kills the nodes and deletes their data.
 pub(crate) struct MeasuredCluster {
     system: System,
     layout: Layout,
     programs: Programs,
+    settings: Settings,
     /// The further ports of each node of etcd, for peers and for HTTP.
     etcd_ports: Vec<(Port, Port)>,
     /// Set if clients and peers use TLS, with certificates on both sides.
@@ -95,6 +106,17 @@ impl MeasuredCluster {
         root: &Path,
         layout: Layout,
     ) -> Result<Self, String> {
+        Self::start_with(system, programs, root, layout, Settings::default()).await
+    }
+
+    /// Like [`MeasuredCluster::start`], with other settings than the default ones.
+    pub(crate) async fn start_with(
+        system: System,
+        programs: &Programs,
+        root: &Path,
+        layout: Layout,
+        settings: Settings,
+    ) -> Result<Self, String> {
         let dir = root.join(system.name());
         let failed = |error: io::Error| format!("cannot prepare {} ({error})", dir.display());
         if dir.exists() {
@@ -119,7 +141,7 @@ impl MeasuredCluster {
             nodes.set_host("127.0.0.1");
         }
         let mut cluster =
-            Self { system, layout, programs: programs.clone(), etcd_ports, tls, nodes };
+            Self { system, layout, programs: programs.clone(), settings, etcd_ports, tls, nodes };
         for node in 0..size {
             cluster.start_node(node)?;
         }
@@ -143,7 +165,35 @@ impl MeasuredCluster {
         if self.tls.is_some() {
             command.arg("--certs-dir").arg(self.nodes.certs_dir());
         }
-        command
+        command.args(&self.settings.flags);
+        match self.settings.memory_kib {
+            Some(kibibytes) => with_memory(&command, kibibytes),
+            None => command,
+        }
+    }
+
+    /// Adds a flag for every node of raft-kv that is started from now on.
+    pub(crate) fn add_flag(&mut self, flag: &str) {
+        self.settings.flags.push(flag.to_owned());
+    }
+
+    /// Runs the `raft-cli` that is beside this program against the nodes, and shows its output.
+    pub(crate) fn cli(&self, arguments: &[&str]) -> Result<(), String> {
+        let mut command = cli_command();
+        command.args(["--cluster", &self.nodes.list()]);
+        if self.tls.is_some() {
+            command.arg("--certs-dir").arg(self.nodes.certs_dir());
+        }
+        match command.args(arguments).status() {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => Err(format!("raft-cli {} has failed ({status})", arguments[0])),
+            Err(error) => Err(format!("cannot start raft-cli ({error})")),
+        }
+    }
+
+    /// The directory with the nodes' data and output. It is deleted with the cluster.
+    pub(crate) fn dir(&self) -> &Path {
+        self.nodes.dir()
     }
 
     fn etcd_command(&self, node: usize) -> Command {
@@ -230,6 +280,20 @@ impl MeasuredCluster {
                 .ok()?
                 .into_inner(),
         )
+    }
+
+    /// Waits until every node accepts connections, even if it is not a member of a cluster.
+    pub(crate) async fn wait_until_listening(&self) -> Result<(), String> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        for address in self.addresses() {
+            while let Err(error) = TcpStream::connect(&address).await {
+                if Instant::now() > deadline {
+                    return Err(format!("no node listens at {address} ({error})"));
+                }
+                sleep(Duration::from_millis(50)).await;
+            }
+        }
+        Ok(())
     }
 
     /// Waits until every node has applied what the leader has applied by now.
@@ -353,6 +417,11 @@ impl MeasuredCluster {
     /// Kills a node with SIGKILL, and waits for its exit.
     pub(crate) fn kill(&mut self, node: usize) {
         self.nodes.kill(id_of(node));
+    }
+
+    /// Kills a node, and deletes its data directory.
+    pub(crate) fn wipe(&mut self, node: usize) -> Result<(), String> {
+        self.nodes.wipe(id_of(node))
     }
 
     fn size(&self) -> usize {

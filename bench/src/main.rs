@@ -9,6 +9,7 @@ mod fixed_work;
 mod fsync_probe;
 mod growth;
 mod grpc;
+mod large;
 mod measure;
 mod mix;
 mod recovery;
@@ -82,6 +83,11 @@ struct Arguments {
     /// The values with `--steady`
     #[arg(long, value_name = "KIND", default_value = "recorded", requires = "steady")]
     values: Values,
+    /// Instead, store this much in pods on nodes of 2 GiB, and restart, resync, back up and restore
+    /// them
+    #[arg(long, value_name = "GIB", conflicts_with_all = ["only", "steady"])]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=64))]
+    large: Option<u32>,
 }
 
 impl Arguments {
@@ -113,11 +119,14 @@ fn main() -> ExitCode {
 
 async fn run(arguments: &Arguments) -> Result<(), String> {
     let programs = Programs { ours: arguments.ours.clone(), etcd: arguments.etcd.clone() };
-    let with_etcd = !arguments.no_etcd && arguments.steady.is_none();
+    let with_etcd = !arguments.no_etcd && arguments.steady.is_none() && arguments.large.is_none();
     let mut machine = Machine::detect(&programs, with_etcd)?;
     println!("{machine}\n");
     if let Some(minutes) = arguments.steady {
         return steady::run(&programs, arguments, &machine, minutes).await;
+    }
+    if let Some(gibibytes) = arguments.large {
+        return large::run(&programs, arguments, gibibytes).await;
     }
     let repetitions =
         arguments.repetitions.unwrap_or(if arguments.only.is_empty() { 3 } else { 1 });

@@ -6,11 +6,12 @@ mod samples;
 
 use crate::Arguments;
 use crate::calls::{self, TIMEOUT, in_time};
-use crate::cluster::{Layout, MeasuredCluster, NODES, Programs, System};
+use crate::cluster::{Layout, MeasuredCluster, NODES, Programs, Settings, System};
 use crate::mix::{self, LIMIT, Object, STRIDE, WRITERS};
 use crate::report::Machine;
 use crate::results::number;
 use futures_util::future::try_join_all;
+use raft_kv_client::Client;
 use raft_kv_etcd_api::etcdserverpb::CompactionRequest;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use samples::Sample;
@@ -29,6 +30,10 @@ const PERIOD_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// A run of less than an hour shortens that interval, so that each third has four of them.
 const PERIODS_MIN: u32 = 12;
+
+/// How many periods the undo history keeps. With the default of a day, it would grow during the
+/// whole run. This way it is full after the first third, and reaches beyond the compactions.
+const UNDO_PERIODS: u32 = 3;
 
 struct Run<'a> {
     cluster: &'a MeasuredCluster,
@@ -51,21 +56,27 @@ pub(crate) async fn run(
     minutes: u32,
 ) -> Result<(), String> {
     let Arguments { dir, rate, keys, values, .. } = arguments;
-    let cluster = MeasuredCluster::start(System::RaftKv, programs, dir, Layout::Plain).await?;
+    let duration = Duration::from_secs(60) * minutes;
+    let period = PERIOD_MAX.min(duration / PERIODS_MIN);
+    let undo_seconds = (period * UNDO_PERIODS).as_secs();
+    let flags = vec![format!("--undo-retention={undo_seconds}s")];
+    let settings = Settings { flags, ..Settings::default() };
+    let cluster =
+        MeasuredCluster::start_with(System::RaftKv, programs, dir, Layout::Plain, settings).await?;
     let channels: Vec<Channel> = (0..NODES).map(|node| cluster.channel(node)).collect();
     let (stored, loaded) = mix::store(&cluster, &channels, *values, *keys as usize).await?;
-    let duration = Duration::from_secs(60) * minutes;
     let run = Run {
         cluster: &cluster,
         objects: stored.len(),
         rate: *rate,
         start: Instant::now(),
         duration,
-        period: PERIOD_MAX.min(duration / PERIODS_MIN),
+        period,
         latencies: RefCell::default(),
     };
     let load = format!(
-        "{} updates per second of {} {}, three watches, and a list and a compaction every {} s",
+        "{} updates per second of {} {}, three watches, a list and a compaction every {} s, and \
+         undo for {undo_seconds} s",
         number(f64::from(*rate)),
         number(*keys as f64),
         values.name(),
@@ -102,7 +113,12 @@ impl Run<'_> {
             let count = shares.len();
             let writers = shares.enumerate().zip(channels.iter().cycle());
             let writers = writers.map(|((first, own), to)| self.write(to, own, first, count));
-            tokio::try_join!(try_join_all(writers), self.compact(&channels[0]), self.list())?;
+            tokio::try_join!(
+                try_join_all(writers),
+                self.compact(&channels[0]),
+                self.list(),
+                self.search_undo_history()
+            )?;
             last_sender.send_replace(calls::current_revision(&channels[0]).await?);
             sleep(LIMIT).await;
             Err(format!("a watch lacks events {LIMIT:?} after the last update"))
@@ -162,6 +178,20 @@ impl Run<'_> {
             sleep_until(time).await;
             let outcome = calls::list(&self.cluster.channel(node), self.objects, TIMEOUT).await;
             outcome.value().ok_or_else(|| format!("a list did not finish: {outcome}"))?;
+        }
+        Ok(())
+    }
+
+    /// Reads all versions of another object in each period, as an operator does before an undo.
+    async fn search_undo_history(&self) -> Result<(), String> {
+        let client = Client::new(self.cluster.addresses(), TIMEOUT);
+        for (count, time) in self.periods(self.period / 4).enumerate() {
+            sleep_until(time).await;
+            let key = calls::object_key(count * STRIDE % self.objects);
+            let versions = client.history(key.to_vec()).await.map_err(|error| error.to_string())?;
+            if versions.is_empty() {
+                return Err("the history of an object is empty".to_owned());
+            }
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! A node whose memory or connections have run out stays up, says so, and can be operated.
 
 use crate::connections::connect_client;
-use crate::harness::{Cluster, WAIT_TIMEOUT, is_committed, wait_until};
+use crate::harness::{Cluster, WAIT_TIMEOUT, is_committed, wait_until, with_memory};
 use crate::http::call;
 use crate::load::{block_on, set};
 use futures_util::future::join_all;
@@ -11,7 +11,6 @@ use raft_kv_etcd_api::etcdserverpb::{self as pb, request_op};
 use serde_json::Value;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::Command;
 use tokio::io::AsyncWriteExt as _;
 use tonic::transport::Channel;
 
@@ -39,14 +38,6 @@ fn start_with_flags<const N: usize>(flags: [&str; N]) -> Cluster {
     cluster.start_node(1);
     cluster.leader();
     cluster
-}
-
-/// Wraps `command` in a shell that limits its data segment.
-pub(crate) fn with_memory(command: &Command, kibibytes: u64) -> Command {
-    let mut shell = Command::new("sh");
-    shell.args(["-c", &format!("ulimit -d {kibibytes} && exec \"$0\" \"$@\"")]);
-    shell.arg(command.get_program()).args(command.get_args());
-    shell
 }
 
 /// Starts a node with a limit on its data segment.

@@ -4,8 +4,10 @@ use crate::auth::{PASSWORD, cli, enable, ok};
 use crate::backup::{offline, text};
 use crate::files::{contents, files, flip_a_bit};
 use crate::fsync::Tracer;
-use crate::harness::{Cluster, CommandOutput, Node, WAIT_TIMEOUT, binary, cli_command, wait_until};
-use crate::limits::{start_with_memory, with_memory};
+use crate::harness::{
+    Cluster, CommandOutput, Node, WAIT_TIMEOUT, binary, cli_command, wait_until, with_memory,
+};
+use crate::limits::start_with_memory;
 use crate::load::{block_on, set};
 use crate::monitoring::metric;
 use raft_kv_client::Client;

@@ -10,6 +10,7 @@ usage: cargo xtask bench [--repetitions N] [--seconds N] [--keys N]
                          [--ours FILE] [--dir DIR]
        cargo xtask bench --steady MINUTES [--rate N] [--values recorded|random]
                          [--keys N] [--ours FILE] [--dir DIR]
+       cargo xtask bench --large GIB [--ours FILE] [--dir DIR]
 
 Measures raft-kv and etcd in alternation: three nodes each on localhost, fresh
 data directories on a real disk, and the same load generator. Writes
@@ -37,9 +38,14 @@ The others are `watchers`, `leases`, `catching up`, `many keys` and
 `--steady` runs the mix on raft-kv alone, at 500 updates per second or `--rate`,
 and on recorded objects unless `--values random` is given.
 It lists and compacts every 5 minutes, or 12 times in a run of less than an hour.
+The undo history keeps three such periods, and is searched in each.
 It writes each node's memory, disk and descriptors and the latency to
 DIR/steady.csv and DIR/steady.svg, and compares the last third of the run with
 the middle third. It fails on an error or a lost watch event.
+
+`--large` stores GIB of pods on three nodes with 2 GiB of memory and TLS. It then
+restarts them, resyncs one, makes a backup and restores that with raft-cli, and
+compares every value after each step. It needs six times GIB on the disk.
 
 Needs etcd 3.5.13 or later: the one in ETCD or on PATH, or else apt's, which it
 unpacks into target/tools. Counts fsyncs with perf if it is available.
@@ -49,6 +55,7 @@ unpacks into target/tools. Counts fsyncs with perf if it is available.
   cargo xtask bench --only 'mix without TLS' --no-etcd
   cargo xtask bench --only failover --only growth
   cargo xtask bench --steady 60
+  cargo xtask bench --large 6
   ETCD=/opt/etcd/etcd cargo xtask bench --dir /mnt/ssd
 ";
 
@@ -58,6 +65,9 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     }
     let etcd = tools::etcd()?;
     let ours = dist::build_binary("raft-kv")?;
+    if arguments.contains(&"--large") {
+        dist::build_binary("raft-cli")?;
+    }
     run::run(&mut cargo(["build", "--release", "--package=raft-kv-bench"]))?;
     let target = run::target_dir()?;
     run::run(

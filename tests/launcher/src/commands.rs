@@ -35,6 +35,14 @@ pub fn join_command(id: u64, join: &str, listen: &str, data_dir: &Path) -> Comma
     command
 }
 
+/// Wraps `command` in a shell that limits its data segment.
+pub fn with_memory(command: &Command, kibibytes: u64) -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("ulimit -d {kibibytes} && exec \"$0\" \"$@\"")]);
+    shell.arg(command.get_program()).args(command.get_args());
+    shell
+}
+
 /// Returns a `raft-cli` command with no flags.
 pub fn cli_command() -> Command {
     let mut command = Command::new(binary("raft-cli"));

@@ -11,7 +11,9 @@ mod port;
 mod process;
 
 pub use cluster::Cluster;
-pub use commands::{binary, cli_command, join_command, join_flags, member_flags, node_command};
+pub use commands::{
+    binary, cli_command, join_command, join_flags, member_flags, node_command, with_memory,
+};
 pub use lines::Lines;
 pub use port::Port;
 pub use process::{CommandOutput, Node, Process};
