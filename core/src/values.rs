@@ -518,7 +518,11 @@ impl Values {
 
     /// Whether the copies take so much memory that a flush must precede any more.
     pub(crate) fn has_many_copies(&self) -> bool {
-        let can_flush_help = self.corrupt_files().any(|(_, is_complete)| is_complete);
-        can_flush_help && self.repairs.bytes() >= self.limits.file_bytes
+        self.has_repaired_file() && self.repairs.bytes() >= self.limits.file_bytes
+    }
+
+    /// Whether a corrupt file has a copy of each lost value, and so can be rewritten.
+    pub(crate) fn has_repaired_file(&self) -> bool {
+        self.corrupt_files().any(|(_, is_complete)| is_complete)
     }
 }

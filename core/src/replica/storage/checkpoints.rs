@@ -43,6 +43,8 @@ pub(in crate::replica) struct Checkpoints {
     collectable_for: (Revision, bool),
     /// Since when a checkpoint would release anything.
     releasable_since: Option<Instant>,
+    /// Since when a repaired file has waited for a checkpoint to rewrite it.
+    repaired_since: Option<Instant>,
     /// Whether the latest checkpoint has failed or was skipped.
     has_failed: bool,
 }
@@ -77,7 +79,23 @@ impl Checkpoints {
         let is_requested = std::mem::take(&mut self.is_requested);
         let has_shrunk = std::mem::take(&mut self.has_collected) && self.has_excess_log(state);
         let should_cut_log = is_requested || has_shrunk || self.has_grown(state, space);
-        self.needs_flush || (should_cut_log && self.log.entries > 0) || self.is_release_due(state)
+        self.needs_flush
+            || (should_cut_log && self.log.entries > 0)
+            || self.is_release_due(state)
+            || self.is_rewrite_due(state)
+    }
+
+    /// Whether to try again to rewrite a repaired file, for which the disk has had no room.
+    ///
+    /// Nothing else would make an idle node try. The copies of the file's values would then stay in
+    /// memory, and hold up the repair of all other files.
+    fn is_rewrite_due(&mut self, state: &State) -> bool {
+        if !state.store.values().has_repaired_file() {
+            self.repaired_since = None;
+            return false;
+        }
+        let since = *self.repaired_since.get_or_insert(state.now);
+        state.now >= since + state.config.limits.checkpoint_retry_pause
     }
 
     /// Whether the dirty values take much memory, or the log much space.
@@ -158,6 +176,7 @@ impl Checkpoints {
         self.collectable_for = collection_conditions(store);
         self.collectable_bytes = 0;
         self.releasable_since = None;
+        self.repaired_since = None;
     }
 
     /// Records that the replica has loaded `store` from the disk.

@@ -77,6 +77,8 @@ pub(super) struct Cluster {
     /// The kind of job that does not run, and those jobs.
     pub(super) held_kind: Option<JobKind>,
     pub(super) held_jobs: Vec<(usize, Job)>,
+    /// Whether the checkpoints have no room for a rewrite.
+    pub(super) lacks_room: bool,
     pub(super) holds_checkpoints: bool,
     pub(super) held_checkpoints: Vec<(usize, Box<Snapshot>)>,
     /// The nodes on which no job ends, and those on which no checkpoint does.
@@ -176,7 +178,8 @@ impl Cluster {
                 !self.holds_checkpoints && !self.hung_checkpoints.contains(node)
             };
             for (node, mut snapshot) in self.held_checkpoints.extract_if(.., can_end) {
-                snapshot.store.write_files(&mut self.nodes[node].1, u64::MAX).unwrap();
+                let free_bytes = if self.lacks_room { 0 } else { u64::MAX };
+                snapshot.store.write_files(&mut self.nodes[node].1, free_bytes).unwrap();
                 let files = snapshot.store.files();
                 let committed = StorageInput::CheckpointCommitted { files, first_segment: 1 };
                 self.inputs.push((node, committed.into()));

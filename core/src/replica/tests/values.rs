@@ -229,6 +229,18 @@ fn repair_does_not_wait_for_a_member_that_is_down() {
 }
 
 #[test]
+fn idle_node_rewrites_a_repaired_file_once_its_disk_has_room() {
+    let mut cluster = Cluster { lacks_room: true, ..Cluster::new(3) };
+    lose_both_values(&mut cluster, 0);
+    cluster.run(SECOND * 2);
+    assert_eq!(cluster.corrupt_files(0), 2);
+
+    cluster.lacks_room = false;
+    cluster.run(SECOND * 10);
+    assert_repaired(&mut cluster, 0);
+}
+
+#[test]
 fn member_helps_two_others_at_once() {
     let mut cluster = Cluster::new(3);
     lose_both_values(&mut cluster, 0);
