@@ -273,7 +273,7 @@ pub struct Limits {
     pub paced_bytes_min: u64,
     /// The least pause before each pass of the scrubber over the value files.
     pub scrub_pause_min: Duration,
-    /// The pause before a checkpoint is repeated that has failed on a full disk.
+    /// The pause before a checkpoint is repeated that has failed or has left work undone.
     pub checkpoint_retry_pause: Duration,
     /// The longest that a checkpoint is put off which would free a little memory or space.
     pub checkpoint_delay_max: Duration,

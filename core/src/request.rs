@@ -356,6 +356,9 @@ pub struct ValueStatus {
     pub failed_reads: u64,
     /// How many files are corrupt, and not yet repaired.
     pub corrupt_files: u64,
+    /// Whether a [journal](crate::store::journal) file that a restart needs is corrupt, and not yet
+    /// written again from memory.
+    pub has_corrupt_journal: bool,
     /// Whether the node's files may still have bytes from before the last [purge](Write::Purge).
     pub is_purging: bool,
     /// The length of the value files that it has yet to check or rewrite for that, in bytes.

@@ -409,6 +409,21 @@ tests:
               summary: db1 has refused work for lack of memory
               description: Find the cause with raft-cli top, or add memory.
 
+  # db1 needs three minutes to replace its journal.
+  - interval: 1m
+    input_series:
+      - series: raft_kv_corrupt_journal{instance="db1"}
+        values: 0 0 1 1 1 0x10
+    alert_rule_test:
+      - alertname: RaftKvJournalCorrupt
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: db1}
+            exp_annotations:
+              summary: db1 has a corrupt journal file
+              description: Do not restart it before it has replaced the file. Take a backup.
+      - {alertname: RaftKvJournalCorrupt, eval_time: 6m, exp_alerts: []}
+
   # db1 cannot repair its file. db2 has repaired one between two scrapes.
   - interval: 1m
     input_series:

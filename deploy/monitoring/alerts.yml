@@ -108,6 +108,14 @@ groups:
           summary: "{{ $labels.instance }} has found a corrupt value file"
           description: Check its disk, and start any member that is down so that it can send copies.
 
+      - alert: RaftKvJournalCorrupt
+        expr: raft_kv_corrupt_journal == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has a corrupt journal file"
+          description: Do not restart it before it has replaced the file. Take a backup.
+
       - alert: RaftKvQuotaExceeded
         expr: max by (job) (raft_kv_alarm{alarm="quota"}) == 1
         labels:

@@ -1012,6 +1012,7 @@ fn status() -> Status {
                 misses: 6,
                 failed_reads: 2,
                 corrupt_files: 1,
+                has_corrupt_journal: true,
                 is_purging: true,
                 unpurged_bytes: 300,
             },

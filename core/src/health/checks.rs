@@ -325,16 +325,22 @@ fn writes(state: &ClusterState) -> Finding {
     worst(stalls.chain(problems), &summary)
 }
 
-/// Whether a node has a corrupt value file.
+/// Whether a node has a corrupt value file or journal file.
 fn values(state: &ClusterState) -> Finding {
     let problems = state.statuses().filter_map(|Status { node, store, .. }| {
+        if store.values.has_corrupt_journal {
+            let found = format!("node {node} has a corrupt journal file");
+            let advice = "do not restart the node before it has written the file again from \
+                          memory; if this persists, take a backup and check the node's disk";
+            return Some(Level::Fail.because("A journal is corrupt", found, advice));
+        }
         let count = Some(store.values.corrupt_files).filter(|count| *count > 0)?;
         let found = format!("node {node} has corruption in {count} of its value files");
         let advice = "check its disk; the node repairs the files from the other members, so \
                       start any that are down, or restore a backup if this persists";
         Some(Level::Fail.because("Values are corrupt", found, advice))
     });
-    worst(problems, "no node has found a corrupt value file")
+    worst(problems, "no node knows of a corrupt file")
 }
 
 /// Whether the capacity has recently forced out history.

@@ -201,6 +201,8 @@ fn each_problem_is_found_by_its_own_check() {
     assert_eq!(status(|it| it.disk = DiskHealth::Hung), "fail quorum, fail disk");
     assert_eq!(status(|it| it.last_index = Index(10)), "critical quorum");
     assert_eq!(status(|it| it.resources.connections = 1), "warn connections");
+    assert_eq!(status(|it| it.store.values.corrupt_files = 1), "fail values");
+    assert_eq!(status(|it| it.store.values.has_corrupt_journal = true), "fail values");
 
     let node =
         |change: fn(&mut Diagnostics)| problems(3, |it| change(it.diagnostics.as_mut().unwrap()));

@@ -404,6 +404,7 @@ impl Storage {
             misses: self.misses,
             failed_reads: self.failed_reads,
             corrupt_files: values.corrupt_files().count() as u64,
+            has_corrupt_journal: state.store.has_corrupt_journal(),
             is_purging: !self.purge.is_complete(purge.index),
             unpurged_bytes: values.files().unpurged_bytes(purge.revision),
         }

@@ -320,15 +320,19 @@ impl Sim {
     }
 }
 
-/// Checks that a node has finished its checkpoints and its purge, and has freed what it has
-/// compacted.
+/// Checks that a node has finished its checkpoints and its purge, has an intact journal, and has
+/// freed what it has compacted.
 fn check_storage_settled(node: &Node) -> Check {
     let Some(replica) = node.replica() else { return Ok(()) };
     let id = node.id;
     ensure(node.checkpoints.is_idle(), Property::ValueFiles, || {
         format!("node {id} never stops taking checkpoints")
     })?;
-    ensure(!replica.store_status().values.is_purging, Property::ValueFiles, || {
+    let values = replica.store_status().values;
+    ensure(!values.has_corrupt_journal, Property::ValueFiles, || {
+        format!("node {id} never replaces its corrupt journal")
+    })?;
+    ensure(!values.is_purging, Property::ValueFiles, || {
         format!("node {id} never completes the purge of {:?}", replica.store().last_purge())
     })?;
     ensure(!replica.store().has_garbage(Revision(u64::MAX)), Property::Bounds, || {

@@ -43,8 +43,8 @@ pub(in crate::replica) struct Checkpoints {
     collectable_for: (Revision, bool),
     /// Since when a checkpoint would release anything.
     releasable_since: Option<Instant>,
-    /// Since when a repaired file has waited for a checkpoint to rewrite it.
-    repaired_since: Option<Instant>,
+    /// Since when the work that the latest checkpoint has left undone has waited for another.
+    unfinished_since: Option<Instant>,
     /// Whether the latest checkpoint has failed or was skipped.
     has_failed: bool,
 }
@@ -82,19 +82,21 @@ impl Checkpoints {
         self.needs_flush
             || (should_cut_log && self.log.entries > 0)
             || self.is_release_due(state)
-            || self.is_rewrite_due(state)
+            || self.is_repetition_due(state)
     }
 
-    /// Whether to try again to rewrite a repaired file, for which the disk has had no room.
+    /// Whether to repeat a checkpoint that the driver has skipped, or that has had no room to
+    /// rewrite a repaired file.
     ///
-    /// Nothing else would make an idle node try. The copies of the file's values would then stay in
-    /// memory, and hold up the repair of all other files.
-    fn is_rewrite_due(&mut self, state: &State) -> bool {
-        if !state.store.values().has_repaired_file() {
-            self.repaired_since = None;
+    /// Nothing else would make an idle node try again. It would keep a corrupt journal, with which
+    /// it cannot restart, or the copies for one value file, which hold up the repair of all others.
+    fn is_repetition_due(&mut self, state: &State) -> bool {
+        let was_skipped = self.has_failed && self.is_idle();
+        if !was_skipped && !state.store.values().has_repaired_file() {
+            self.unfinished_since = None;
             return false;
         }
-        let since = *self.repaired_since.get_or_insert(state.now);
+        let since = *self.unfinished_since.get_or_insert(state.now);
         state.now >= since + state.config.limits.checkpoint_retry_pause
     }
 
@@ -176,7 +178,7 @@ impl Checkpoints {
         self.collectable_for = collection_conditions(store);
         self.collectable_bytes = 0;
         self.releasable_since = None;
-        self.repaired_since = None;
+        self.unfinished_since = None;
     }
 
     /// Records that the replica has loaded `store` from the disk.

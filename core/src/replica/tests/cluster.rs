@@ -79,6 +79,8 @@ pub(super) struct Cluster {
     pub(super) held_jobs: Vec<(usize, Job)>,
     /// Whether the checkpoints have no room for a rewrite.
     pub(super) lacks_room: bool,
+    /// Whether the driver gives up each checkpoint.
+    pub(super) skips_checkpoints: bool,
     pub(super) holds_checkpoints: bool,
     pub(super) held_checkpoints: Vec<(usize, Box<Snapshot>)>,
     /// The nodes on which no job ends, and those on which no checkpoint does.
@@ -178,6 +180,10 @@ impl Cluster {
                 !self.holds_checkpoints && !self.hung_checkpoints.contains(node)
             };
             for (node, mut snapshot) in self.held_checkpoints.extract_if(.., can_end) {
+                if self.skips_checkpoints {
+                    self.inputs.push((node, StorageInput::CheckpointSkipped.into()));
+                    continue;
+                }
                 let free_bytes = if self.lacks_room { 0 } else { u64::MAX };
                 snapshot.store.write_files(&mut self.nodes[node].1, free_bytes).unwrap();
                 let files = snapshot.store.files();

@@ -241,6 +241,22 @@ fn idle_node_rewrites_a_repaired_file_once_its_disk_has_room() {
 }
 
 #[test]
+fn idle_node_repeats_the_skipped_checkpoint_that_replaces_its_corrupt_journal() {
+    let mut cluster = Cluster { skips_checkpoints: true, ..Cluster::new(1) };
+    let has_corrupt_journal =
+        |cluster: &Cluster| cluster.nodes[0].0.store_status().values.has_corrupt_journal;
+    let (newest, _) = cluster.nodes[0].0.store().files().journal().last().unwrap();
+    cluster.corrupt(0, newest);
+    // The scrubber finds the corruption.
+    cluster.run(SECOND * 90);
+    assert!(has_corrupt_journal(&cluster));
+
+    cluster.skips_checkpoints = false;
+    cluster.run(SECOND * 11);
+    assert!(!has_corrupt_journal(&cluster));
+}
+
+#[test]
 fn member_helps_two_others_at_once() {
     let mut cluster = Cluster::new(3);
     lose_both_values(&mut cluster, 0);

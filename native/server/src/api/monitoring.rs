@@ -266,6 +266,11 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
         ("raft_kv_dirty_bytes", "The memory of values not yet in files.", values.dirty_bytes),
         ("raft_kv_value_file_bytes", "The size of the value files.", values.file_bytes),
         ("raft_kv_corrupt_value_files", "Value files that await a repair.", values.corrupt_files),
+        (
+            "raft_kv_corrupt_journal",
+            "1 while a journal file that a restart needs is corrupt.",
+            values.has_corrupt_journal.into(),
+        ),
         ("raft_kv_leases", "The number of leases.", store.leases),
         ("raft_kv_watches", "The number of watches at this node.", store.watches),
     ] {

@@ -1,4 +1,4 @@
-//! Shrinks the cache while memory is short, and logs corrupt value files.
+//! Shrinks the cache while memory is short, and logs corrupt files.
 
 use crate::throttle::Throttle;
 use raft_kv_core::replica::storage::StorageInput;
@@ -17,6 +17,7 @@ pub(super) struct ValueWatch {
     is_empty_until: Option<Instant>,
     failed_reads: u64,
     has_corrupt_files: bool,
+    has_corrupt_journal: bool,
     throttle: Throttle,
 }
 
@@ -39,6 +40,7 @@ impl ValueWatch {
             && self.throttle.allows()
         {
             self.failed_reads = status.failed_reads;
+            self.has_corrupt_files = true;
             warn!(
                 failed_reads = status.failed_reads,
                 "{corruption}; reads of its lost values fail on this node until another member has \
@@ -48,7 +50,14 @@ impl ValueWatch {
         let had_corrupt_files =
             std::mem::replace(&mut self.has_corrupt_files, status.corrupt_files > 0);
         if had_corrupt_files && !self.has_corrupt_files {
+            // A warning that the throttle has held back must not follow this line.
+            self.failed_reads = status.failed_reads;
             info!("no value file is corrupt any more");
+        }
+        let had_corrupt_journal =
+            std::mem::replace(&mut self.has_corrupt_journal, status.has_corrupt_journal);
+        if had_corrupt_journal && !self.has_corrupt_journal {
+            info!("no journal file is corrupt any more");
         }
     }
 }

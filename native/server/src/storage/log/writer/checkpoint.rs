@@ -35,6 +35,7 @@ use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Instant;
+use tracing::warn;
 
 /// What the writer has of the current checkpoint.
 #[derive(Default)]
@@ -98,8 +99,13 @@ impl Writer {
         };
         match background::spawn("checkpoint", run) {
             Ok(thread) => self.checkpoint = Checkpoint::Preparing(thread),
-            Err(_) => self.reports.send(StorageInput::CheckpointSkipped),
+            Err(error) => self.skip_checkpoint(&format!("its thread cannot start: {error}")),
         }
+    }
+
+    fn skip_checkpoint(&self, reason: &str) {
+        warn!("a checkpoint is put off, because {reason}");
+        self.reports.send(StorageInput::CheckpointSkipped);
     }
 
     pub(super) fn retry_checkpoint(&mut self) {
@@ -161,7 +167,7 @@ impl Writer {
             // skipped, because a wait would hold up the log, and the deletes that free some room.
             failure.ignore_if_full()?;
             self.preallocator.remove(vec![temporary]);
-            self.reports.send(StorageInput::CheckpointSkipped);
+            self.skip_checkpoint("the disk has no room for its name");
             return Ok(());
         }
         self.sync_snapshot_name(last)?;
