@@ -288,7 +288,8 @@ pub struct StoreStatus {
     pub revision: Revision,
     /// The lowest readable revision, or 0 if the store has never been compacted.
     pub compact_revision: Revision,
-    /// The approximate size of the keys, the leases and the history, before compression.
+    /// The approximate size of the keys, the leases and the history, before compression. It falls
+    /// at once with a compaction, although the node may free the memory only after a checkpoint.
     pub bytes: u64,
     /// How much of `quota_bytes` the keys and leases use. If another limit is the nearest,
     /// this is the share of `quota_bytes` that they use of that limit.

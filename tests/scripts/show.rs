@@ -359,7 +359,7 @@ pub(crate) fn history(replica: &Replica) -> String {
         store.compact_revision,
         status.keys,
         store.leases,
-        store.bytes,
+        replica.store().footprint().total_bytes(),
         status.snapshot_index
     )
 }
@@ -379,7 +379,8 @@ pub(crate) fn space(replica: &Replica) -> String {
         (None, None) => "has no capacity".to_owned(),
         (None, Some(capacity)) => format!(
             "holds {} bytes, capacity {capacity}{quota}, {} evictions",
-            store.bytes, store.history_evictions
+            replica.store().footprint().total_bytes(),
+            store.history_evictions
         ),
     }
 }

@@ -95,7 +95,7 @@ impl Replica {
         let mut status = StoreStatus {
             revision: store.revision(),
             compact_revision: store.compact_revision(),
-            bytes: store.footprint().total_bytes(),
+            bytes: store.footprint().retained_bytes(),
             used_bytes: store.footprint().logical_bytes(),
             quota_bytes: store.quota().into_iter().chain(capacity_bytes).min(),
             capacity_bytes,

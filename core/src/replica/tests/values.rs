@@ -7,6 +7,20 @@ use crate::bytes::Bytes;
 use crate::request::Wait;
 
 #[test]
+fn reported_size_falls_with_a_compaction_before_any_checkpoint() {
+    let mut cluster = Cluster { holds_checkpoints: true, ..Cluster::new(1) };
+    let reported_bytes = |cluster: &Cluster| cluster.nodes[0].0.store_status().database_bytes();
+    for text in ["x", "y", "z"] {
+        cluster.call(0, put("a", text)).unwrap();
+    }
+    let before = reported_bytes(&cluster);
+
+    let revision = cluster.nodes[0].0.store().revision();
+    cluster.call(0, Write::Compact { revision }).unwrap();
+    assert!(reported_bytes(&cluster) + 3 * large("x").len() as u64 <= before);
+}
+
+#[test]
 fn cold_read_delays_no_write_and_returns_its_value_to_the_cache() {
     let mut cluster = Cluster { held_kind: Some(JobKind::Load), ..Cluster::new(1) };
     cluster.nodes[0].0.state.config.limits.values.cache_bytes = 1_000;
