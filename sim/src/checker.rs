@@ -314,9 +314,7 @@ impl Checker {
         let last = self.nodes.get(&view.node).map(|tracked| tracked.last).unwrap_or_default();
         let applied = self.applied(view.node);
         self.check_node(view, sometimes)?;
-        if view.has_leader {
-            self.leases.on_leader_known(view.term, self.chains.now);
-        }
+        self.leases.on_leader_view(view, self.chains.now);
         // A node that obeys TimeoutNow has known its leader until this step (seed 128005906).
         if effects.events.iter().any(|event| matches!(event, Event::TimeoutNowReceived { .. })) {
             self.leases.on_leader_known(Term(view.term.0 - 1), self.chains.now);

@@ -54,6 +54,8 @@ pub(super) struct Leases {
     quiet_us: u64,
     /// When a node last knew the leader of each recent term.
     known_until: BTreeMap<Term, Instant>,
+    /// The nodes that knew a leader after their last step: its term, and when they had heard it.
+    followers: BTreeMap<NodeId, (Term, Instant)>,
     /// The term of the last leader before all nodes were down together.
     blackout: Option<Term>,
     /// The index, term and creation time of the last committed tick.
@@ -80,6 +82,7 @@ struct Renewal {
 impl Leases {
     pub(super) fn on_start(&mut self, node: NodeId, now: Instant) {
         self.nodes.insert(node, (now, None));
+        self.followers.remove(&node);
     }
 
     pub(super) fn on_blackout(&mut self) {
@@ -88,6 +91,21 @@ impl Leases {
 
     pub(super) fn on_leader_known(&mut self, term: Term, now: Instant) {
         self.known_until.insert(term, now);
+    }
+
+    /// Notes whether a node has known its leader in a step at true time `now`.
+    ///
+    /// A node that resumes after a pause may read old heartbeats, and lose their leader in the same
+    /// step (seed 136009056).
+    pub(super) fn on_leader_view(&mut self, view: &View<'_>, now: Instant) {
+        if view.has_leader {
+            self.on_leader_known(view.term, now);
+            self.followers.insert(view.node, (view.term, view.leader_heard_at));
+        } else if let Some((term, heard_at)) = self.followers.remove(&view.node)
+            && view.leader_heard_at > heard_at
+        {
+            self.on_leader_known(term, now);
+        }
     }
 
     /// Notes what a node has seen in a step, before which it had `applied` this index.

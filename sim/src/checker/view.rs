@@ -23,6 +23,8 @@ pub struct View<'a> {
     pub leader_since: Option<Instant>,
     /// Whether it is the leader, or knows one.
     pub has_leader: bool,
+    /// When it has last heard from a leader, on its own clock.
+    pub leader_heard_at: Instant,
     /// The commit index.
     pub commit: Index,
     /// The index of the last applied entry.
@@ -60,6 +62,7 @@ impl<'a> View<'a> {
             term: raft.term(),
             vote: raft.vote(),
             has_leader: raft.leader().is_some(),
+            leader_heard_at: raft.inspect().leader_heard_at(),
             followers: match raft.role() {
                 Role::Leader(leader) => Some(&leader.followers),
                 Role::Follower(_) | Role::Candidate(_) => None,

@@ -7,6 +7,7 @@ use crate::workload::requests::Generator;
 use crate::workload::{THINK_MIN, access};
 use raft_kv_core::api::{AuthChange, Caller, KeyRange, Op, Put, Range, Read, Txn, Write};
 use raft_kv_core::client::{Call, LeaseTimer};
+use raft_kv_core::error::Error;
 use raft_kv_core::request::{Consistency, Reply, Request, Response};
 use raft_kv_core::time::Instant;
 use std::time::Duration;
@@ -41,8 +42,13 @@ impl StoreClient {
     }
 
     /// The call for which the client waits.
+    ///
+    /// A read of a change that the undo history has lost does not count. The client retries it,
+    /// because another node may have the change, but none need have it (seed 136006552).
     pub(crate) fn awaited(&self) -> Option<&Request> {
-        self.requester.current.as_ref().map(|current| current.call.request())
+        let call = &self.requester.current.as_ref()?.call;
+        let is_lost = matches!(call.give_up(), Error::LostChange { .. });
+        (!is_lost).then(|| call.request())
     }
 
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
@@ -144,7 +150,7 @@ impl StoreClient {
     }
 
     fn on_result(&mut self, now: Instant, request: &Request, response: &Response) {
-        let is_served = !response.as_ref().is_err_and(raft_kv_core::error::Error::is_transient);
+        let is_served = !response.as_ref().is_err_and(Error::is_transient);
         self.requester.preferred = is_served.then_some(self.requester.last_node);
         let Request::Write { write, .. } = request else { return };
         match (write, response, &mut self.lease, &mut self.role) {

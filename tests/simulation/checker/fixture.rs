@@ -9,7 +9,7 @@ use raft_kv_core::raft::{
 use raft_kv_core::replica::{Effects, Envelope, PeerBody};
 use raft_kv_core::request::Reply;
 use raft_kv_core::store::Store;
-use raft_kv_core::time::ClusterTime;
+use raft_kv_core::time::{ClusterTime, Instant};
 use raft_kv_core::wal::DiskWrite;
 use raft_kv_sim::Sometimes;
 use raft_kv_sim::checker::{Check, Checker, Property, View};
@@ -291,6 +291,7 @@ fn view<'a>(
         followers: node.leads.then_some(followers),
         leader_since: None,
         has_leader: node.leads,
+        leader_heard_at: Instant::default(),
         commit: Index(node.commit),
         applied: Index(node.applied),
         snapshot: node.snapshot,
