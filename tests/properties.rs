@@ -67,7 +67,7 @@ fn snapshots_are_rejected_or_round_trip() {
 }
 
 #[test]
-fn damaged_checkpoints_are_rejected_or_read_without_a_panic() {
+fn corrupt_checkpoints_are_rejected_or_read_without_a_panic() {
     for_any_bytes(20_000, 600, checkpoints::check);
 }
 

@@ -53,17 +53,17 @@ struct Checkpoint {
     files: MemoryDirectory,
 }
 
-/// Writes a checkpoint, damages it in one of three ways, and then loads and reads it.
+/// Writes a checkpoint, corrupts it in one of three ways, and then loads and reads it.
 pub(crate) fn check(bytes: &[u8]) {
     let mut tape = Tape::new(bytes);
-    let damage = tape.below(4);
+    let corruption = tape.below(4);
     let is_received = tape.below(4) == 0;
     let (store, local) = write_checkpoints(&mut tape);
     let mut checkpoint = if is_received { receive(&store) } else { local };
     let intact = read_all(&checkpoint).expect("an intact checkpoint is valid");
     assert!(intact.iter().all(Option::is_some), "a read of intact files has failed");
 
-    match damage {
+    match corruption {
         0 => corrupt_file(&mut checkpoint.files, &mut tape),
         1 => edit_parts(&mut checkpoint.snapshot, |parts| {
             let part = tape.below(parts.len());
@@ -73,7 +73,7 @@ pub(crate) fn check(bytes: &[u8]) {
     }
     let (results, peak) = peak_of(|| read_all(&checkpoint));
     assert!(peak <= BYTES_MAX, "a small checkpoint took {peak} bytes of memory");
-    if damage == 0
+    if corruption == 0
         && let Some(results) = results
     {
         // The undo history may lose its oldest files, so only the state itself is compared.
