@@ -11,6 +11,8 @@ pub(crate) struct Checkpoints {
     pub(crate) stage: Stage,
     /// Whether a checkpoint has failed or was skipped since the latest commit.
     pub(crate) has_failed: bool,
+    /// Whether a checkpoint was skipped, and neither another nor a leader's snapshot has followed.
+    pub(crate) awaits_repetition: bool,
     /// The revision up to which the replica has released the undo history.
     pub(crate) undo_released: Revision,
     /// The size that the reserve should have.

@@ -263,6 +263,11 @@ impl Disk {
         self.synced.always_has_room = true;
     }
 
+    /// Leaves the next checkpoint no room to rewrite any value file.
+    pub(crate) fn deny_next_rewrites(&mut self) {
+        self.synced.denies_next_rewrites = true;
+    }
+
     /// Makes the next checkpoint plan for a disk that has `free_bytes`, or else for any disk.
     pub(crate) fn set_free_bytes(&mut self, free_bytes: Option<u64>) {
         self.synced.free_bytes = free_bytes;

@@ -57,9 +57,10 @@ impl Sim {
         for task in &effects.storage {
             self.execute_storage_task(index, *task)?;
         }
-        let node = &self.nodes[index];
-        let stage = &node.checkpoints.stage;
+        let node = &mut self.nodes[index];
         let installs = effects.write.as_ref().is_some_and(|write| write.installed.is_some());
+        node.checkpoints.awaits_repetition &= !installs;
+        let stage = &node.checkpoints.stage;
         let has_old_state = !matches!(stage, Stage::Idle | Stage::Logging);
         ensure(!installs || !has_old_state, Property::ValueFiles, || {
             format!("node {} installs a snapshot beside the checkpoint of an older state", node.id)
@@ -132,6 +133,7 @@ impl Sim {
         let duration = if node.checkpoints_hang { DELAY_MAX } else { duration };
         let key = self.queue.at(self.now + duration, Event::CheckpointWritten(node.id));
         node.checkpoints.stage = Stage::Preparing(snapshot, key);
+        node.checkpoints.awaits_repetition = false;
     }
 
     /// Reports that a node has written the files of its checkpoint, or has found no room for them.
@@ -169,6 +171,7 @@ impl Sim {
         if node.disk_is_full && node.volumes.is_none() && self.storage_random.chance(200_000) {
             node.disk.fail_checkpoint(&snapshot);
             node.checkpoints.has_failed = true;
+            node.checkpoints.awaits_repetition = true;
             return self.report_storage(index, StorageInput::CheckpointSkipped);
         }
         node.checkpoints.stage = Stage::Logging;
@@ -181,6 +184,7 @@ impl Sim {
     pub(super) fn interrupt_checkpoint(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         node.checkpoints.has_failed = false;
+        node.checkpoints.awaits_repetition = false;
         let released = std::mem::take(&mut node.checkpoints.undo_released);
         if let Some(replica) = node.replica.as_ref().filter(|up| !up.raft().inspect().is_loading())
             && node.undo.is_some()

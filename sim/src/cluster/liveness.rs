@@ -328,6 +328,9 @@ fn check_storage_settled(node: &Node) -> Check {
     ensure(node.checkpoints.is_idle(), Property::ValueFiles, || {
         format!("node {id} never stops taking checkpoints")
     })?;
+    ensure(!node.checkpoints.awaits_repetition, Property::ValueFiles, || {
+        format!("node {id} never repeats the checkpoint that its driver has skipped")
+    })?;
     let values = replica.store_status().values;
     ensure(!values.has_corrupt_journal, Property::ValueFiles, || {
         format!("node {id} never replaces its corrupt journal")

@@ -4,7 +4,7 @@
 //! The corruption of the fault phase heals when the faults end, because it may have hit the last
 //! copy of a value. That alone would let a run pass in which no repair ever succeeds. Here every
 //! other member has all values, so a repair has no excuse. It must also be prompt, even if one of
-//! those members is down.
+//! those members is down, or if the first attempt to rewrite the file finds no room.
 
 use crate::checker::{Check, CheckFailure, Exemption, Property, ensure};
 use crate::cluster::Sim;
@@ -82,6 +82,10 @@ impl Sim {
         self.repair_drill =
             RepairDrill::Searching(Search { node: id, file, absent, progressed_at: self.now });
         self.nodes[index].disk.bad_bytes = BadBytes::from([(file, MISSING)]);
+        // No write would cause another checkpoint, so the node must try again by itself.
+        if self.storage_random.chance(250_000) {
+            self.nodes[index].disk.deny_next_rewrites();
+        }
         self.checker.on_corrupt_value_file(id);
         self.coverage.sometimes.hit(Point::RepairDrillStarted);
         self.deliver(id, Input::Storage(StorageInput::Corruption(CorruptFile { file })))?;

@@ -36,6 +36,8 @@ pub(super) struct Files {
     pub(super) has_spilled: bool,
     /// Whether the faults have ended, so that no checkpoint is short of space.
     pub(super) always_has_room: bool,
+    /// Whether the next checkpoint has no room for any rewrite, even after the faults have ended.
+    pub(super) denies_next_rewrites: bool,
     /// If the disk's space is counted, what was free when the current checkpoint was prepared.
     pub(super) free_bytes: Option<u64>,
     /// The latest purge that is recorded as complete.
@@ -125,9 +127,12 @@ impl Files {
     /// little room for rewrites. Returns whether this one [could collect
     /// everything](Checkpoint::could_collect_all).
     pub(super) fn write_files(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
+        let is_denied = std::mem::take(&mut self.denies_next_rewrites);
         let has_room = self.free_bytes.is_none()
+            && !is_denied
             && (self.always_has_room || meta.last.index.0.is_multiple_of(2));
-        let free_bytes = if has_room { u64::MAX } else { store.checkpoint_bytes() + 1_000 };
+        let spare_bytes = if is_denied { 0 } else { 1_000 };
+        let free_bytes = if has_room { u64::MAX } else { store.checkpoint_bytes() + spare_bytes };
         let free_bytes = self.free_bytes.unwrap_or(free_bytes);
         // A checkpoint can give up undo history after it has chosen its rewrites (seed 133304467).
         let has_undo_history = store.oldest().0 < store.compact_revision();
