@@ -135,7 +135,10 @@ impl Sim {
             let index = self.index_of(id);
             let node = &mut self.nodes[index];
             let log_bytes = node.disk.live_log_bytes() + 6 * segment_bytes;
-            let total_bytes = data_bytes * 7 / 4 + if has_two_disks { 0 } else { log_bytes };
+            // The disk must hold what a restart needs, with room for a checkpoint that frees it.
+            let needed_bytes = node.disk.held_bytes(None, Revision(u64::MAX));
+            let store_bytes = (data_bytes * 7 / 4).max(needed_bytes + data_bytes / 2);
+            let total_bytes = store_bytes + if has_two_disks { 0 } else { log_bytes };
             let log = has_two_disks.then(|| FileSystem::new(log_bytes));
             node.volumes = Some(Volumes::new(FileSystem::new(total_bytes), log, segment_bytes));
             if let Some((_, undo)) = &mut node.undo {

@@ -152,6 +152,30 @@ fn restart_reads_a_bounded_multiple_of_the_keys_however_long_the_node_has_run() 
     assert!((5..25).contains(&bases.len()), "{} bases", bases.len());
 }
 
+/// Seed 137602476: one later change in the same file kept a mass delete on the disk.
+#[test]
+fn new_base_frees_a_large_file_that_a_restart_needs_only_for_its_last_change() {
+    let mut fixture = Fixture::with_undo(900);
+    (10..900).for_each(|number| fixture.delete(number));
+    let deleted = fixture.store.revision();
+    fixture.set(10, 10);
+    fixture.write(Write::Compact { revision: deleted });
+    fixture.flush();
+    fixture.compact();
+    let base = fixture.base();
+    fixture.flush();
+    assert_eq!(fixture.base(), base, "the undo history keeps the file in any case");
+
+    fixture.store.shrink_undo(0);
+    let before_bytes = fixture.store.file_bytes();
+    assert!(fixture.store.collectable_bytes() > before_bytes / 2);
+    fixture.flush();
+    assert!(fixture.store.file_bytes() < before_bytes / 2);
+    assert_eq!(fixture.store.collectable_bytes(), 0);
+    fixture.delete_unused_files();
+    fixture.restart();
+}
+
 /// etcd #13766: a crash between two writes made a node skip entries.
 #[test]
 fn crash_between_a_journal_file_and_its_manifest_neither_skips_nor_repeats_a_change() {

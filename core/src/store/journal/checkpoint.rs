@@ -66,11 +66,31 @@ impl Store {
         obsolete.max(files.rows.len()) > OBSOLETE_FILES_MAX || self.obsolete_journal_bytes() > 0
     }
 
-    /// By how many bytes a new base would shorten a restart, or 0 unless that is more than half.
+    /// By how many bytes a new base would shrink what a restart needs, or 0 unless that is more
+    /// than half.
     fn obsolete_journal_bytes(&self) -> u64 {
         let replayed_bytes = self.journal.files.progress.replayed_bytes + self.unjournaled_bytes();
+        let needed_bytes = replayed_bytes.max(self.straddling_file_bytes());
         let base_bytes = self.base_bytes();
-        if replayed_bytes / 2 > base_bytes { replayed_bytes - base_bytes } else { 0 }
+        if needed_bytes / 2 > base_bytes { needed_bytes - base_bytes } else { 0 }
+    }
+
+    /// The length of the file that has changes from before and after the base, once the undo
+    /// history no longer needs it.
+    ///
+    /// A restart replays only its later changes, but those keep all of it on the disk. The earlier
+    /// ones may be a mass delete that is far larger than the store (seed 137602476).
+    fn straddling_file_bytes(&self) -> u64 {
+        let files = &self.journal.files;
+        let is_straddling = |changes: &&ChangeFile| {
+            changes.span.after < files.progress.base_revision
+                && changes.last() <= self.oldest_revision()
+        };
+        files
+            .replayed()
+            .first()
+            .filter(is_straddling)
+            .map_or(0, |changes| changes.file.entry.length)
     }
 
     /// About how many bytes of the disk a checkpoint would free by rewriting files. Visits each
