@@ -31,6 +31,8 @@ mod repair_message;
 mod repairs;
 mod scrubber;
 mod space;
+#[cfg(test)]
+mod tests;
 mod undo;
 mod waits;
 

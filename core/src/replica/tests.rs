@@ -70,19 +70,19 @@ fn run(replica: &mut Replica, is_done: impl Fn(&Replica) -> bool) -> Option<Resp
 }
 
 /// A leader that has committed nothing of its own term.
-fn elected(commands: Vec<Vec<u8>>) -> Replica {
+pub(super) fn elected(commands: Vec<Vec<u8>>) -> Replica {
     let mut replica = restored(commands, 0);
     replica.step(replica.deadline(), Input::Wake);
     run(&mut replica, |replica| replica.state.raft.leader().is_some());
     replica
 }
 
-fn call(replica: &mut Replica, request: impl Into<Request>) -> Response {
+pub(super) fn call(replica: &mut Replica, request: impl Into<Request>) -> Response {
     submit(replica, request);
     run(replica, |_| false).expect("the node responds")
 }
 
-fn set(key: &str) -> Write {
+pub(super) fn set(key: &str) -> Write {
     Write::set(key.into(), "value".into(), Condition::Any)
 }
 

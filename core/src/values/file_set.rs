@@ -272,3 +272,20 @@ impl Manifest {
         self.files.iter().map(|entry| ValueFile::open(*entry, directory)).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::MemoryDirectory;
+
+    #[test]
+    fn manifest_is_invalid_if_a_file_has_no_number_of_its_own() {
+        let handle = Handle { id: 7, length: 1, checksum: 0 };
+        let references = [Reference { handle, death: None }];
+        let read = |_| Ok(Some("a".into()));
+        let file = ValueFile::write(&references, 1, &mut MemoryDirectory::new(), read).unwrap();
+        let is_valid =
+            |count, until| Manifest { until, files: vec![file.entry(); count] }.is_valid();
+        assert_eq!([is_valid(1, 8), is_valid(1, 7), is_valid(2, 8)], [true, false, false]);
+    }
+}

@@ -102,4 +102,13 @@ mod tests {
         let estimates = [50, 51, 76, 96, 97].map(|horizon| usage.needed_bytes(Revision(horizon)));
         assert_eq!(estimates, [1_000, 499, 249, 62, 30]);
     }
+
+    /// A purge must still find the file that has a value from before it.
+    #[test]
+    fn new_count_remembers_the_first_death() {
+        let mut usage = Usage::new(1_000);
+        usage.on_death(10, Revision(5));
+        usage.reset(500, Revision(9));
+        assert!(usage.has_death_until(Revision(5)) && !usage.has_death_until(Revision(4)));
+    }
 }

@@ -156,6 +156,7 @@ impl Rebuild {
 mod tests {
     use super::*;
     use crate::api::{Condition, Write};
+    use crate::bytes::Bytes;
     use crate::id::Incarnation;
     use crate::time::ClusterTime;
     use std::time::Duration;
@@ -177,5 +178,29 @@ mod tests {
         let undo = UndoSettings { retention, bytes_max: None, since, incarnation: Incarnation(1) };
         let mut rebuild = Rebuild::new(0, checkpoint, since.next(), Some(undo));
         assert_eq!(rebuild.store_mut().oldest().0, Revision(3));
+    }
+
+    #[test]
+    fn compacted_changes_stay_in_memory_up_to_a_quarter_of_its_limit() {
+        let value = Bytes::from(vec![1; 1 << 20]);
+        let undo = UndoSettings {
+            retention: Duration::MAX,
+            bytes_max: None,
+            since: Index(0),
+            incarnation: Incarnation(1),
+        };
+        let pinned_after = |puts: usize| {
+            let mut rebuild = Rebuild::new(0, Snapshot::default(), Index(0), Some(undo));
+            let limits = Write::SetLimits { memory: 64 << 20, disk: 4 << 20 };
+            let put = Write::set("key".into(), value.clone(), Condition::Any);
+            let writes = std::iter::repeat_n(put, puts).chain([limits]);
+            for (index, write) in (1..).map(Index).zip(writes) {
+                let command = Command::new(None, write);
+                rebuild.store_mut().apply(index, ClusterTime(0), &command).1.unwrap();
+            }
+            rebuild.pinned_revision()
+        };
+        assert_eq!(pinned_after(15), Revision(0));
+        assert!(pinned_after(30) > Revision(5));
     }
 }

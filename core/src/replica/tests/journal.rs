@@ -2,8 +2,8 @@
 
 use super::fixture::{Fixture, LIMITS, get, key, value};
 use crate::api::{
-    AuthChange, ChangePage, ChangeQuery, Command, Condition, Item, KeyHistory, KeyRange, Moment,
-    Op, Put, Session, Write,
+    AuthChange, Caller, ChangePage, ChangeQuery, Command, Condition, Item, KeyHistory, KeyRange,
+    Moment, Op, Put, Session, Write,
 };
 use crate::bytes::Bytes;
 use crate::config::{Limits, ValueLimits};
@@ -12,7 +12,7 @@ use crate::files::FileKind;
 use crate::id::{ClientId, Index, LeaseId, Revision, Sequence};
 use crate::store::auth::Auth;
 use crate::store::restore::Import;
-use crate::store::{ReadError, WorkBudget};
+use crate::store::{BYTES_PER_UNIT, ReadError, WorkBudget};
 use crate::time::UnixTime;
 use crate::wal::snapshot::{self, SnapshotError};
 use std::collections::BTreeSet;
@@ -505,4 +505,76 @@ fn search_for_a_deleted_key_pauses_and_then_finds_all_its_versions() {
     }
     assert!(pages[0].is_empty());
     assert_eq!(pages.concat(), [3, 2]);
+}
+
+#[test]
+fn restart_keeps_the_owner_of_a_lease() {
+    let mut fixture = Fixture::cold(0);
+    let caller = Caller::User { name: "ann".into(), password_revision: None };
+    let grant = Write::Grant { id: Some(LeaseId(1)), ttl: 1_000 };
+    fixture.apply(Command { caller, ..Command::new(None, grant) });
+    fixture.flush();
+    fixture.restart();
+}
+
+#[test]
+fn undo_history_counts_the_values_that_only_it_needs() {
+    let mut fixture = Fixture::with_undo(100);
+    fixture.compact_into_journal();
+    fixture.store.shrink_undo(0);
+    let journal_bytes = fixture.journal_bytes_of(|fixture| {
+        (0..100).for_each(|number| fixture.delete(number));
+    });
+    fixture.compact();
+    let value_bytes = fixture.store.undo_bytes() - journal_bytes;
+    let file_bytes = fixture.written_bytes(FileKind::Values);
+    assert!((file_bytes * 9 / 10..=file_bytes).contains(&value_bytes));
+}
+
+#[test]
+fn changes_that_are_not_compacted_are_no_garbage() {
+    let mut fixture = Fixture::with_undo(10);
+    (0..5).for_each(|number| fixture.set(number, 100));
+    fixture.write(Write::Compact { revision: fixture.store.revision() });
+    let garbage_bytes = fixture.store.unjournaled_garbage_bytes();
+    (0..5).for_each(|number| fixture.set(number, 101));
+    assert!(garbage_bytes > 1);
+    assert_eq!(fixture.store.unjournaled_garbage_bytes(), garbage_bytes);
+}
+
+#[test]
+fn history_is_given_up_by_the_revision_in_memory_and_by_the_file_on_disk() {
+    let mut fixture = Fixture::with_undo(10);
+    fixture.set(0, 100);
+    fixture.write(Write::Compact { revision: fixture.store.revision() });
+    fixture.store.give_up_undo(Revision(3));
+    assert_eq!(fixture.oldest(), 3);
+    fixture.flush();
+    fixture.collect();
+    fixture.store.give_up_undo(Revision(4));
+    assert_eq!(fixture.oldest(), 11);
+}
+
+#[test]
+fn version_from_before_the_oldest_revision_keeps_its_stamp() {
+    let (mut fixture, _) = with_three_versions();
+    let before = fixture.versions(None, &Limits::default()).unwrap();
+    fixture.store.give_up_undo(Revision(2));
+    let after = fixture.versions(None, &Limits::default()).unwrap();
+    assert_eq!((after.oldest, after.items.len()), (Revision(2), 3));
+    assert_eq!(after.stamps, before.stamps);
+}
+
+#[test]
+fn search_of_the_journal_costs_work_by_the_bytes_that_it_reads() {
+    let mut fixture = Fixture::with_undo(0);
+    fixture.store.values_mut().set_limits(ValueLimits { block_bytes: 32 << 10, ..LIMITS });
+    for _ in 0..500 {
+        fixture.write(Write::set(key(1), vec![1; 100].into(), Condition::Any));
+    }
+    fixture.compact_into_journal();
+    let mut budget = WorkBudget::new(usize::MAX);
+    fixture.store.history(&key(0), None, &Limits::default(), &mut budget).unwrap();
+    // A record has the new value, the old one, and a few numbers.
+    assert!((500 * 200..500 * 300).contains(&(budget.spent() * BYTES_PER_UNIT)));
 }

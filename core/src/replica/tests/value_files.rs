@@ -10,13 +10,13 @@ use crate::bytes::Bytes;
 use crate::config::{Limits, ValueLimits};
 use crate::error::Error;
 use crate::files::{Directory, FileId, FileKind, MemoryDirectory, ScrubPosition, SharedFile};
-use crate::id::Index;
+use crate::id::{Index, Revision};
 use crate::request::Reply;
 use crate::store::references::{NamedValue, lost_values};
 use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 use crate::time::ClusterTime;
 use crate::values::{CorruptFile, Value, ValueReader};
-use crate::wal::snapshot::{self, Decoder};
+use crate::wal::snapshot::{self, Decoder, Receiver};
 
 /// What the cache counts for one [`value`]: its 200 bytes, and its slot.
 const VALUE_MEMORY_BYTES: u64 = 296;
@@ -428,4 +428,89 @@ fn comparisons_and_sorts_read_a_bounded_amount_of_large_values() {
     let range = Range { sort_by: SortBy::Value, limit: Some(1), ..all };
     let sorted = WorkBudget::unlimited(|budget| fixture.store.read_range(&range, budget));
     assert_eq!(sorted.err(), Some(Error::TooLarge { limit: 1 << 30, actual: 65 << 24 }));
+}
+
+#[test]
+fn spill_waits_for_values_that_fill_two_files() {
+    let mut fixture = Fixture::cold(0);
+    let spilled_at = (1..30).find(|number| {
+        fixture.set(*number, *number);
+        fixture.store.values_mut().spill(&mut fixture.files).unwrap();
+        !fixture.numbers().is_empty()
+    });
+    assert_eq!(spilled_at, Some((2 * LIMITS.file_bytes / VALUE_MEMORY_BYTES) as usize + 1));
+}
+
+#[test]
+fn received_snapshot_lists_the_files_that_have_its_values() {
+    let source = Fixture::cold(30);
+    let mut target = Fixture::cold(0);
+    let mut receiver = Receiver::new(LIMITS);
+    let mut received = Vec::new();
+    for chunk in snapshot::encode(&source.meta(), &source.store).chunks(1_000) {
+        received.extend(receiver.push(chunk));
+        receiver.spill(&mut target.files).unwrap();
+    }
+    let (end, files) = receiver.finish(&mut target.files).unwrap();
+    received.extend(end);
+    target.store = target.load(&received).unwrap();
+    assert!(target.store.items().eq(source.store.items()));
+    assert_eq!(Vec::from_iter(files.numbers()), target.numbers());
+}
+
+#[test]
+fn verifying_decoder_keeps_no_key_in_memory() {
+    let source = Fixture::cold(30);
+    let mut decoder = Decoder::verifying();
+    decoder.push(&snapshot::encode(&source.meta(), &source.store)).unwrap();
+    assert_eq!(decoder.finish().unwrap().store.items().count(), 0);
+}
+
+#[test]
+fn open_file_keeps_far_less_in_memory_than_the_places_of_its_blocks() {
+    let memory_bytes = |count: usize| {
+        let mut fixture = Fixture::cold(0);
+        let limits = ValueLimits { block_bytes: 1, file_bytes: 1 << 20, ..LIMITS };
+        fixture.store.values_mut().set_limits(limits);
+        (0..count).for_each(|number| fixture.set(number, number));
+        fixture.flush();
+        fixture.store.values().memory_bytes()
+    };
+    assert!(memory_bytes(321) - memory_bytes(1) < 2 * 320);
+}
+
+#[test]
+fn renewed_budget_counts_only_its_own_cold_reads() {
+    let store = Fixture::cold(3).store;
+    let mut budget = WorkBudget::new(usize::MAX);
+    store.read_range(&Range::new(KeyRange::Prefix(Bytes::new())), &mut budget).unwrap();
+    assert!(budget.cold_reads() >= (3, 1));
+    assert_eq!(budget.renewed(usize::MAX).cold_reads(), (0, 0));
+}
+
+#[test]
+fn missing_file_matters_only_before_the_death_of_its_last_value() {
+    let mut fixture = Fixture::cold(30);
+    (10..20).for_each(|number| fixture.delete(number));
+    fixture.flush();
+    fixture.files.0.remove(&2);
+    fixture.restart();
+    let files = fixture.store.values().files();
+    assert_eq!(files.unreadable_after(Revision(40)), Some(CorruptFile { file: 2 }));
+    assert_eq!(files.unreadable_after(Revision(41)), None);
+}
+
+#[test]
+fn copies_for_a_repaired_file_are_many_once_they_would_fill_a_file() {
+    for (count, has_many) in [(2, false), (10, true)] {
+        let mut fixture = Fixture::cold(count);
+        fixture.files.0.remove(&1);
+        fixture.restart();
+        fixture.store.values_mut().mark_corrupt(CorruptFile { file: 1 });
+        for (number, lost) in lost_values(&fixture.store, 1).into_iter().enumerate() {
+            assert!(fixture.store.values_mut().add_copy(1, lost.handle, value(number)));
+        }
+        fixture.store.values_mut().complete_repair(1);
+        assert_eq!(fixture.store.values().has_many_copies(), has_many);
+    }
 }

@@ -19,12 +19,17 @@ struct Written {
 }
 
 impl Written {
+    /// A log without any record, and its writer.
+    fn empty() -> (Self, Wal) {
+        let owner = Owner { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
+        let wal = Wal::resume(owner, SALT, SEGMENT_BYTES, &Replayed::default());
+        let (segments, index, entries) = Default::default();
+        (Self { segments, first_live: 1, index, entries }, wal)
+    }
+
     /// Ends with a snapshot of all entries.
     fn new(rng: &mut Pcg32) -> Self {
-        let owner = Owner { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
-        let mut wal = Wal::resume(owner, SALT, SEGMENT_BYTES, &Replayed::default());
-        let (segments, index, entries) = Default::default();
-        let mut log = Self { segments, first_live: 1, index, entries };
+        let (mut log, mut wal) = Self::empty();
         let mut term = 1;
         for time in 0..40 {
             let replaced = (rng.next_u32() as usize % 12).saturating_sub(7).min(log.entries.len());
@@ -149,4 +154,60 @@ fn retired_segments_are_kept_as_far_as_they_are_needed_and_fit() {
     assert_eq!(retain(Index(u64::MAX), u64::MAX).0, log.first_live);
     let (first, start) = retain(Index(30), u64::MAX);
     assert!(first == log.index.locate(Index(30)).unwrap().segment && start < Index(30));
+}
+
+#[test]
+fn run_takes_consecutive_records_of_one_segment_until_it_is_long() {
+    let mut index = LogIndex::default();
+    let bytes = RUN_BYTES / 2;
+    for number in 0..3 {
+        index.add((1, number * bytes, number * bytes), bytes as usize, Index(number + 1), 1);
+    }
+    assert_eq!(Vec::from_iter(index.runs.iter().map(|run| run.bytes)), [RUN_BYTES, bytes]);
+}
+
+#[test]
+fn retired_segment_with_an_oversized_record_counts_for_its_length() {
+    let mut index = LogIndex::default();
+    for segment in 1..=3 {
+        index.add((segment, 0, 0), 4 * SEGMENT_BYTES as usize, Index(segment), 1);
+    }
+    let retention = LogRetention { bytes_max: 5 * SEGMENT_BYTES, ..LogRetention::ALL };
+    assert_eq!(index.retain(3, retention, SEGMENT_BYTES), 2);
+}
+
+#[test]
+fn index_starts_after_a_leaders_snapshot() {
+    let (mut log, mut wal) = Written::empty();
+    let meta = SnapshotMeta { last: EntryId::new(2, 9), ..SnapshotMeta::default() };
+    let install = DiskWrite { installed: Some(Box::new(meta)), ..DiskWrite::default() };
+    let entry = Entry { term: Term(3), time: ClusterTime(0), payload: Payload::Noop };
+    let append = DiskWrite { first: Index(10), entries: vec![entry], ..DiskWrite::default() };
+    for write in [install, append] {
+        let mut ops = wal.append(&write);
+        log.index.add_write(&write, &ops);
+        assert_eq!(log.index.start(), Index(9));
+        ops.retain(|op| matches!(op, Op::OpenSegment { .. } | Op::Write { .. }));
+        log.execute(ops);
+        wal.on_synced();
+    }
+
+    // The term of the leader's snapshot is still known after the node's own next one.
+    let own = SnapshotMeta { last: EntryId::new(3, 10), ..SnapshotMeta::default() };
+    log.execute(wal.append_stored_snapshot(own));
+    assert_eq!(log.restart().1, [EntryId::new(2, 9), EntryId::new(3, 10)]);
+}
+
+#[test]
+fn restart_reads_the_retired_segments_that_follow_a_deleted_one() {
+    let mut log = Written::new(&mut Pcg32::seed_from_u64(1));
+    log.segments.remove(&1);
+    let (index, _) = log.restart();
+    assert_eq!(index.locate(index.start().next()).map(|run| run.segment), Some(2));
+}
+
+#[test]
+fn first_segment_may_lack_its_header_only_if_it_is_the_first_ever() {
+    let is_accepted = |number| Replay::new(SALT).push(number, &[0; 100]).is_ok();
+    assert_eq!([1, 2].map(is_accepted), [true, false]);
 }
