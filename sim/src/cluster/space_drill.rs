@@ -127,6 +127,11 @@ impl Sim {
         };
         let data_bytes =
             2 * store.footprint().total_bytes() + VALUES * (VALUE_BYTES as u64 + KEY_BYTES);
+        // A disk must hold what a restart needs, with room for the checkpoint that frees that. All
+        // have the same size, because the limit would not protect a smaller one.
+        let needed =
+            self.healthy_members().map(|node| node.disk.held_bytes(None, Revision(u64::MAX)));
+        let store_bytes = (data_bytes * 7 / 4).max(needed.max().unwrap_or(0) + data_bytes / 2);
         let segment_bytes = self.options.disk.segment_bytes.max(SEGMENT_BYTES_MIN);
         self.lose_reports_about_disks();
         let has_two_disks = self.storage_random.chance(400_000);
@@ -135,9 +140,6 @@ impl Sim {
             let index = self.index_of(id);
             let node = &mut self.nodes[index];
             let log_bytes = node.disk.live_log_bytes() + 6 * segment_bytes;
-            // The disk must hold what a restart needs, with room for a checkpoint that frees it.
-            let needed_bytes = node.disk.held_bytes(None, Revision(u64::MAX));
-            let store_bytes = (data_bytes * 7 / 4).max(needed_bytes + data_bytes / 2);
             let total_bytes = store_bytes + if has_two_disks { 0 } else { log_bytes };
             let log = has_two_disks.then(|| FileSystem::new(log_bytes));
             node.volumes = Some(Volumes::new(FileSystem::new(total_bytes), log, segment_bytes));
