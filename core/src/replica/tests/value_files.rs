@@ -391,6 +391,22 @@ fn sort_by_cold_values_keeps_only_the_result_in_memory() {
     assert_eq!(budget.take_loaded().len(), 4);
 }
 
+/// Seed 138011946: the first keys were measured instead, and the reply was refused as too large.
+#[test]
+fn sort_without_room_for_its_values_measures_no_more_than_its_result() {
+    let mut fixture = Fixture::cold(5);
+    fixture.write(Write::set(vec![0; 3_000].into(), value(9), Condition::Any));
+    fixture.flush();
+    let sorted = Range { sort_by: SortBy::Value, ..Range::new(KeyRange::Prefix(Bytes::new())) };
+    for (limit, bytes_max) in [(Some(2), None), (None, Some(500))] {
+        let mut budget = WorkBudget::new(usize::MAX);
+        budget.limit_result(usize::MAX, 0);
+        let range = Range { limit, bytes_max, ..sorted.clone() };
+        fixture.store.read_range(&range, &mut budget).unwrap();
+        assert!(budget.shortfall().is_some_and(|bytes| bytes < 3_000));
+    }
+}
+
 #[test]
 fn load_spills_its_values_and_asks_for_a_flush() {
     let source = Fixture::cold(100);

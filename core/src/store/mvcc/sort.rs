@@ -4,7 +4,7 @@
 //! may still be part of the result, so a range with a small limit needs little memory however many
 //! keys it has.
 
-use crate::api::Range;
+use crate::api::{Item, Range};
 use crate::bytes::Bytes;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::version::Version;
@@ -33,7 +33,8 @@ impl SortKey {
 /// Leaves in `versions` the first ones that `range` asks for, and one more if its limit cuts them
 /// off. Equal values stay in key order.
 ///
-/// If `budget` has no room for their values, they stay unsorted, and the result is only measured.
+/// If `budget` has no room for their values, the result is only measured. `versions` then has the
+/// smallest result that the sort could have.
 pub(super) fn sort_by_value(
     versions: &mut Vec<Version<'_>>,
     range: &Range,
@@ -45,6 +46,7 @@ pub(super) fn sort_by_value(
     let held_bytes = held_bytes_max(versions, count, |version| version.large_bytes() > 0);
     let cold_bytes = held_bytes_max(versions, count, |version| cold_id(version, values).is_some());
     if !budget.has_room_to_sort(held_bytes.max(cold_bytes), cold_bytes) {
+        keep_smallest_result(versions, range);
         return Ok(());
     }
 
@@ -70,6 +72,21 @@ pub(super) fn sort_by_value(
     }
     *versions = sorted;
     Ok(())
+}
+
+/// Leaves in `versions` no more than `range` returns in any order.
+///
+/// A measurement that is too small only costs another attempt. One that is too large could refuse a
+/// reply that fits, depending on what is cached (seed 138011946).
+fn keep_smallest_result(versions: &mut Vec<Version<'_>>, range: &Range) {
+    versions.sort_unstable_by_key(|version| {
+        let value_bytes = if range.keys_only { 0 } else { version.value_bytes() };
+        version.key.as_bytes().len() + Item::key_copy_bytes(&version.key) + value_bytes
+    });
+    // The first item alone may fill a page. The caller applies the limit on their number.
+    if range.bytes_max.is_some() {
+        versions.truncate(1);
+    }
 }
 
 /// The most bytes that the sort holds for a result of `count` versions, of the values that count.
