@@ -1,6 +1,6 @@
 //! Collects the items of one page of a result.
 
-use crate::api::Item;
+use crate::api::{Item, Range};
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::version::Version;
 use crate::values::Values;
@@ -21,6 +21,21 @@ impl Page {
         Self { items: Vec::new(), is_cut: false, count: 0, items_max, bytes: 0, bytes_max }
     }
 
+    /// An empty page with the limits of `range`.
+    pub(super) fn of(range: &Range) -> Self {
+        Self::new(range.limit.unwrap_or(u64::MAX), range.bytes_max.unwrap_or(u64::MAX))
+    }
+
+    /// Counts an item with `bytes` of key and value, or returns `false` if the page is full.
+    #[inline]
+    pub(super) fn admit(&mut self, bytes: usize) -> bool {
+        self.bytes += bytes as u64;
+        self.is_cut =
+            self.count >= self.items_max || (self.bytes > self.bytes_max && self.count > 0);
+        self.count += u64::from(!self.is_cut);
+        !self.is_cut
+    }
+
     /// Adds the item of `version`, or returns `false` if the page is full.
     #[inline]
     pub(super) fn push(
@@ -31,13 +46,9 @@ impl Page {
         budget: &mut WorkBudget,
     ) -> Result<bool, ReadError> {
         let bytes = if keys_only { version.key.as_bytes().len() } else { version.data_bytes() };
-        self.bytes += bytes as u64;
-        self.is_cut =
-            self.count >= self.items_max || (self.bytes > self.bytes_max && self.count > 0);
-        if self.is_cut {
+        if !self.admit(bytes) {
             return Ok(false);
         }
-        self.count += 1;
         if !budget.keeps(Item::FIELD_BYTES + bytes + Item::key_copy_bytes(&version.key)) {
             return Ok(true);
         }

@@ -177,8 +177,7 @@ impl Mvcc {
             let count = if range.skip_count { 0 } else { self.count(&range.keys, at, budget)? };
             return Ok(RangeResult { revision, items: Vec::new(), count, more: false });
         }
-        let mut page =
-            Page::new(range.limit.unwrap_or(u64::MAX), range.bytes_max.unwrap_or(u64::MAX));
+        let mut page = Page::of(range);
         let is_key_order = range.sort_by == SortBy::Key;
         let mut count = 0;
         let mut selected = Vec::new();

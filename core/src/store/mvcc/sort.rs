@@ -7,6 +7,7 @@
 use crate::api::{Item, Range};
 use crate::bytes::Bytes;
 use crate::store::budget::{ReadError, WorkBudget};
+use crate::store::page::Page;
 use crate::store::version::Version;
 use crate::values::{ValueId, Values};
 use std::cmp::Reverse;
@@ -61,10 +62,13 @@ pub(super) fn sort_by_value(
         }
     }
 
+    // The result is measured by its items. A value that is kept without being one of them would use
+    // up room that no later attempt reserves, so none would succeed (seed 138026856).
+    let mut page = Page::of(range);
     let mut sorted = Vec::with_capacity(count);
     for (key, place) in first.into_sorted_vec() {
         let version = versions[place];
-        let is_returned = !range.keys_only && limit.is_none_or(|limit| sorted.len() < limit);
+        let is_returned = !range.keys_only && page.admit(version.data_bytes());
         if let Some(id) = cold_id(version, values).filter(|_| is_returned) {
             budget.keep_sorted(id, key.into_value());
         }
