@@ -62,13 +62,20 @@ impl Store {
     }
 
     /// The value with this name, if the store still has its version.
+    ///
+    /// A version that awaits the garbage collection does not count. Its file may be gone already,
+    /// and reading it would look like corruption (seed 1093).
     pub(crate) fn value_named(&self, ValueName { key, position }: &ValueName) -> Option<&Value> {
-        let version = if let Some(change) = self.mvcc.history().get(*position) {
+        let floor = self.mvcc.floor();
+        let version = if position.revision >= floor
+            && let Some(change) = self.mvcc.history().get(*position)
+        {
             change.new
         } else {
             let newest = self.mvcc.newest(key.as_bytes())?;
             let unlimited = &mut WorkBudget::new(usize::MAX);
-            self.mvcc.version_at(newest, position.next(), unlimited).ok()??
+            let at = position.next().max(Position::after(floor));
+            self.mvcc.version_at(newest, at, unlimited).ok()??
         };
         let is_named = version.position == *position && *version.key == *key.as_bytes();
         version.data.value.as_ref().filter(|_| is_named)

@@ -316,6 +316,22 @@ fn flush_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
     assert_eq!(get(&fixture.store, 1), Ok(Some(value(1))));
 }
 
+/// Seed 1093: the node looked for such a value in a file that it had rightly dropped.
+#[test]
+fn version_that_awaits_the_garbage_collection_is_not_offered_for_a_repair() {
+    let mut corrupt = Fixture::cold(1);
+    corrupt.flip(1, 0);
+    corrupt.restart();
+    let name = lost_values(&corrupt.store, 1).remove(0).name;
+
+    let mut member = Fixture::cold(1);
+    member.set(0, 1);
+    assert!(member.store.value_named(&name).is_some());
+    member.write(Write::Compact { revision: member.store.revision() });
+    member.store.collect_garbage(Revision(u64::MAX), 0);
+    assert!(member.store.value_named(&name).is_none());
+}
+
 #[test]
 fn rescue_drops_only_the_keys_whose_value_is_lost() {
     let mut fixture = Fixture::cold(6);
@@ -405,6 +421,27 @@ fn sort_without_room_for_its_values_measures_no_more_than_its_result() {
         fixture.store.read_range(&range, &mut budget).unwrap();
         assert!(budget.shortfall().is_some_and(|bytes| bytes < 3_000));
     }
+}
+
+/// Seed 138026856: the first sort kept values that its page had no room for. The second one then
+/// lacked room in every attempt, and the node tried for ever.
+#[test]
+fn transaction_with_two_sorts_succeeds_with_the_room_that_it_has_measured() {
+    let store = Fixture::cold(20).store;
+    let sorted = Range {
+        sort_by: SortBy::Value,
+        bytes_max: Some(1),
+        ..Range::new(KeyRange::Prefix(Bytes::new()))
+    };
+    let txn = Txn { success: vec![Op::Range(sorted); 2], ..Txn::default() };
+    let shortfall_with = |room_bytes| {
+        let mut budget = WorkBudget::new(usize::MAX);
+        budget.limit_result(usize::MAX, room_bytes);
+        store.read_txn(&txn, &mut budget).unwrap();
+        budget.shortfall()
+    };
+    let measured_bytes = shortfall_with(0).expect("the values are cold");
+    assert_eq!(shortfall_with(measured_bytes), None);
 }
 
 #[test]
