@@ -168,7 +168,8 @@ pub enum Output {
     /// A peer has answered a ping after this time.
     RoundTrip(NodeId, Duration),
     /// A member has seen a later start of this node's data directory. The node must discard its
-    /// data, and start over as a new incarnation.
+    /// data, and start over as a new incarnation. A node that knows no members yet believes any
+    /// peer, just as it follows any leader.
     StaleDirectory,
 }
 
@@ -190,6 +191,8 @@ struct Local {
     cluster: ClusterId,
     identity: PeerId,
     cluster_version: u32,
+    /// Whether the node's configuration is empty, because it has yet to get a leader's log.
+    is_joining: bool,
     rng: Pcg32,
     last_connection: u64,
     outputs: Vec<Output>,
@@ -204,6 +207,7 @@ impl Links {
             rng: Pcg32::seed_from_u64(identity.start.0 ^ identity.node.0.rotate_right(8)),
             identity,
             cluster_version: 0,
+            is_joining: false,
             last_connection: 0,
             outputs: Vec::new(),
         };
@@ -222,6 +226,7 @@ impl Links {
     /// Sets whom to dial. A link outlasts a removal or a change of address, so that the peer can
     /// learn of it.
     pub fn set_members(&mut self, configuration: &Configuration) {
+        self.local.is_joining = configuration.members.is_empty();
         let own_id = self.local.identity.node;
         for id in configuration.members.keys().filter(|id| **id != own_id) {
             self.peers.entry(*id).or_insert_with(|| Peer::new(*id, self.local.settings));

@@ -173,7 +173,11 @@ impl Peer {
         let handled = match frame {
             Frame::Goodbye(error) => {
                 let is_member = self.address.is_some();
-                if is_member && error == (Error::OlderCopy { node: local.identity.node }) {
+                // A joining node cannot tell members from others, and has nothing to lose. If it
+                // ignored the verdict, its leader would refuse it for ever (seed 138084554).
+                if (is_member || local.is_joining)
+                    && error == (Error::OlderCopy { node: local.identity.node })
+                {
                     local.outputs.push(Output::StaleDirectory);
                 }
                 return self.end(local, now, connection, Failure::Rejected(error), None);

@@ -127,6 +127,16 @@ fn only_a_member_can_declare_a_directory_stale() {
     }
 }
 
+/// Seed 138084554: the node ignored its leader, which then refused every link with it.
+#[test]
+fn node_that_knows_no_members_learns_from_any_peer_that_its_directory_is_stale() {
+    let mut links = links(1);
+    links.set_members(&Configuration::default());
+    let connection = link_to(&mut links, at(0), non_member(9)).unwrap();
+    links.receive(at(0), connection, Frame::Goodbye(Error::OlderCopy { node: NodeId(1) }));
+    assert!(links.take_outputs().any(|output| output == Output::StaleDirectory));
+}
+
 #[test]
 fn corrupt_hello_gets_neither_a_link_nor_the_verdict_that_its_sender_is_stale() {
     let mut links = links(1);

@@ -169,8 +169,8 @@ impl Sim {
     }
 
     /// Lets a process that is no member link with a node, forward a write, and say that the node's
-    /// directory is stale. Neither may have an effect. The checker notices the write, since no
-    /// client has asked for it.
+    /// directory is stale. Neither may have an effect on a node that knows the members. The
+    /// checker notices the write, since no client has asked for it.
     pub(super) fn visit_as_non_member(&mut self, id: NodeId, request: Request) -> Check {
         let (index, caller) = (self.index_of(id), self.options.trusted_caller());
         let node = &mut self.nodes[index];
@@ -195,8 +195,9 @@ impl Sim {
         let connection = links.accept(now, non_member).expect("a non-member may be a new leader");
         links.receive(now, connection, Frame::Peer(wire::Packet { parts, ..Default::default() }));
         links.receive(now, connection, Frame::Goodbye(Error::OlderCopy { node: id }));
+        let is_joining = replica.raft().configuration().members.is_empty();
         for output in links.take_outputs() {
-            ensure(output != Output::StaleDirectory, Property::NoLoss, || {
+            ensure(output != Output::StaleDirectory || is_joining, Property::NoLoss, || {
                 format!("node {id} discards its data on the word of a non-member")
             })?;
             if let Output::Step(input @ Input::Peer(_)) = output {
