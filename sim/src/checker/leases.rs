@@ -95,16 +95,17 @@ impl Leases {
 
     /// Notes whether a node has known its leader in a step at true time `now`.
     ///
-    /// A node that resumes after a pause may read old heartbeats, and lose their leader in the same
-    /// step (seed 136009056).
+    /// A node that resumes after a pause may read old heartbeats. In the same step, it may then
+    /// lose their leader (seed 136009056) or follow the next one (seed 138020671).
     pub(super) fn on_leader_view(&mut self, view: &View<'_>, now: Instant) {
-        if view.has_leader {
-            self.on_leader_known(view.term, now);
-            self.followers.insert(view.node, (view.term, view.leader_heard_at));
-        } else if let Some((term, heard_at)) = self.followers.remove(&view.node)
+        if let Some((term, heard_at)) = self.followers.remove(&view.node)
             && view.leader_heard_at > heard_at
         {
             self.on_leader_known(term, now);
+        }
+        if view.has_leader {
+            self.on_leader_known(view.term, now);
+            self.followers.insert(view.node, (view.term, view.leader_heard_at));
         }
     }
 
