@@ -9,6 +9,7 @@ mod keys;
 mod owners;
 mod past;
 pub(crate) mod sessions;
+mod sorts;
 pub(crate) mod validity;
 
 pub(crate) use keys::contains;

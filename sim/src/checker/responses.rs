@@ -160,7 +160,11 @@ impl Responses {
             }
             Request::Read { read, consistency } => {
                 let expected = |at| model.read_answered(caller, at, read, response);
-                let at = positions(view.applied).rfind(|at| model.allows(&expected(*at), response));
+                let at = positions(view.applied).rfind(|at| {
+                    let expected = expected(*at);
+                    model.allows(&expected, response)
+                        || model.allows_refused_sort(read, &expected, response)
+                });
                 let at = at.ok_or_else(|| wrong(Some(expected(view.applied))))?;
                 sometimes.hit_if(response.as_ref().is_err_and(is_denial), Point::ReadDenied);
                 sometimes.hit_if(at < view.applied, Point::ReadJobOvertaken);
@@ -232,7 +236,10 @@ fn check_write(
         {
             (txn.revision, txn.succeeded) == (*revision, *succeeded)
         }
-        _ => model.allows(expected, &response),
+        _ => {
+            model.allows(expected, &response)
+                || model.allows_omitted_sort(write, expected, &response)
+        }
     };
     // A node that forwards a write without a session lends it one.
     let entry = |at| {
