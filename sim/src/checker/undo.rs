@@ -1,5 +1,6 @@
 //! Compares a node's undo history with the model, beyond what its clients happen to read.
 
+use crate::checker::membership::configuration_at;
 use crate::checker::{Check, Checker, Exemption, Property, ensure};
 use crate::disk::lacks_a_file;
 use crate::sometimes::{Point, Sometimes};
@@ -7,7 +8,7 @@ use crate::undo::UndoDisk;
 use raft_kv_core::api::{ChangeQuery, KeyRange, Moment, Read};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, Revision};
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Revision};
 use raft_kv_core::replica::Replica;
 use raft_kv_core::request::Reply;
 use raft_kv_core::store::{ReadError, WorkBudget};
@@ -19,6 +20,20 @@ impl Checker {
     /// The compacted revision after the committed entry `index`.
     pub(crate) fn compacted_at(&self, index: Index) -> Revision {
         self.reference.model.state(index.min(self.reference.model.last())).compacted
+    }
+
+    /// Whether a committed configuration up to `applied` has admitted this `incarnation` of `node`.
+    pub(crate) fn was_admitted(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+        applied: Index,
+    ) -> bool {
+        let id_at = |index| Some(EntryId { term: self.committed_term(index)?, index });
+        (1..=applied.0).map(Index).filter_map(id_at).any(|id| {
+            let configuration = configuration_at(id, &self.chains, &self.initial_config);
+            configuration.incarnation_of(node) == incarnation
+        })
     }
 
     /// Reads the changes since a random compacted revision, and the versions of one of their keys.

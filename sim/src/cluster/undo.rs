@@ -106,6 +106,14 @@ impl Sim {
         let removed = self.checker.compacted_at(settings.since.min(replica.applied_index()));
         let removed = removed.max(replica.store().last_purge().revision);
         undo.excuse(removed);
+        // Within one step, a node may apply its admission, a compaction and its removal, and then
+        // drop them from its log. It has rightly kept the history in between (seed 138072275).
+        if !undo.was_admitted()
+            && status.compact_revision > undo.before_admission
+            && self.checker.was_admitted(node.id, settings.incarnation, replica.applied_index())
+        {
+            undo.note_admission(true, status.compact_revision);
+        }
         undo.note_admission(raft.is_admitted_by(replica.applied_index()), status.compact_revision);
         let removed = removed.max(undo.before_admission.min(status.compact_revision));
         let (id, oldest) = (node.id, status.oldest_revision);
