@@ -35,7 +35,10 @@ impl Checker {
             files.corruption().is_some() || store.values().corrupt_files().next().is_some();
         let may_wait = limits.collected_bytes_per_key > 0;
         if checkpoint.could_collect_all && !files.needs_flush() && !is_corrupt && !may_wait {
-            ensure(dead_bytes <= stored_bytes / 2, Property::ValueFiles, || {
+            // A checkpoint chooses all its rewrites first. One that shrinks a file may leave
+            // another just over the half, until the next checkpoint (seed 138047152).
+            let judged_bytes = checkpoint.bytes_before_rewrites.unwrap_or(stored_bytes);
+            ensure(dead_bytes <= judged_bytes / 2, Property::ValueFiles, || {
                 format!(
                     "the checkpoint {last} of node {node} keeps {stored_bytes} bytes of values, of \
                      which {dead_bytes} are dead"

@@ -51,6 +51,8 @@ pub(crate) struct Checkpoint {
     pub(crate) snapshot: Arc<Snapshot>,
     /// Whether the disk had room for every rewrite, and no undo history needed a dead value.
     pub(crate) could_collect_all: bool,
+    /// If it has rewritten a file, at most how many bytes of values the files had before that.
+    pub(crate) bytes_before_rewrites: Option<u64>,
 }
 
 /// A snapshot file, which is encoded only when it is read. Most are never read, and an unencoded
@@ -143,11 +145,17 @@ impl Files {
     pub(super) fn execute(&mut self, op: Op) {
         match op {
             Op::StoreSnapshot(mut snapshot) => {
+                let old_files = snapshot.store.values().files().clone();
+                let old_bytes = old_files.value_bytes() + snapshot.store.values().dirty_bytes();
                 let could_collect_all = self.write_files(&mut snapshot);
+                let new_files = snapshot.store.values().files();
+                let has_rewritten = old_files.iter().any(|(number, _)| !new_files.contains(number));
+                let bytes_before_rewrites = has_rewritten.then_some(old_bytes);
                 self.values.on_stored(&snapshot.store.files());
                 let snapshot: Arc<Snapshot> = snapshot.into();
                 self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.clone()));
-                self.unreported = Some(Checkpoint { snapshot, could_collect_all });
+                self.unreported =
+                    Some(Checkpoint { snapshot, could_collect_all, bytes_before_rewrites });
             }
             Op::Receive { offset: 0, bytes } => self.received = vec![bytes],
             Op::Receive { bytes, .. } => self.received.push(bytes),
