@@ -20,7 +20,7 @@ use raft_kv_core::api::{
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{NodeId, Revision};
 use raft_kv_core::replica::storage::{DiskSpace, StorageInput};
-use raft_kv_core::replica::{Input, PeerBody, QuotaMessage, Replica};
+use raft_kv_core::replica::{Input, PeerBody, Replica};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::Snapshot;
@@ -133,7 +133,7 @@ impl Sim {
             self.healthy_members().map(|node| node.disk.held_bytes(None, Revision(u64::MAX)));
         let store_bytes = (data_bytes * 7 / 4).max(needed.max().unwrap_or(0) + data_bytes / 2);
         let segment_bytes = self.options.disk.segment_bytes.max(SEGMENT_BYTES_MIN);
-        self.lose_reports_about_disks();
+        self.lose_reports_about_limits();
         let has_two_disks = self.storage_random.chance(400_000);
         self.coverage.sometimes.hit_if(has_two_disks, Point::SpaceDrillWithTwoDisks);
         for id in self.drilled_nodes() {
@@ -161,11 +161,9 @@ impl Sim {
 
     /// Drops the reports that are still in flight. One that the fault phase has delayed would lower
     /// the limit until the next arrives, and the drill would take the store for full too early.
-    fn lose_reports_about_disks(&mut self) {
+    fn lose_reports_about_limits(&mut self) {
         let is_report = |flight: &&Flight| match &flight.packet {
-            Packet::Peer(envelope) => {
-                matches!(envelope.body, PeerBody::Quota(QuotaMessage::Disk(_)))
-            }
+            Packet::Peer(envelope) => matches!(envelope.body, PeerBody::Quota(_)),
             Packet::Request { .. } | Packet::Response { .. } => false,
         };
         let ids = Vec::from_iter(self.queue.flights().filter(is_report).map(|flight| flight.id));
