@@ -180,8 +180,12 @@ fn gzip(content: &[u8], profile: Profile) -> Vec<u8> {
             encoder.write_all(content).and_then(|()| encoder.try_finish())
         }
         Profile::Dist => {
-            let options =
-                zopfli::Options { iteration_count: NonZeroU64::MIN, ..Default::default() };
+            let options = zopfli::Options {
+                iteration_count: NonZeroU64::MIN,
+                // The module's functions differ so much that the default of 15 costs 11 KB.
+                maximum_block_splits: 200,
+                ..Default::default()
+            };
             zopfli::compress(options, zopfli::Format::Gzip, content, &mut gzipped)
         }
     };
