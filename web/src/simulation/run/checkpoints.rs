@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The number of checkpoints kept. They share logs, disks and histories, but each still takes about
-/// 500 KiB with 9 nodes and 64 clients. The page has 64 MiB for such a run.
-const CHECKPOINTS_MAX: usize = 42;
+/// 700 KiB with 9 nodes and 64 clients. The page has 64 MiB for such a run.
+const CHECKPOINTS_MAX: usize = 36;
 
 /// The steps between checkpoints in a short run. The interval doubles whenever there are too many.
-const INTERVAL_MIN: u64 = 300;
+const INTERVAL_MIN: u64 = 350;
 
 /// The interval in a run of 100,000 steps, which is the most that a seek replays. A longer run
 /// keeps it near its end, where most seeks go, and thins out its older checkpoints.
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn interval_doubles_as_the_run_grows() {
-        for (steps, interval) in [(10_000, 300), (40_000, 1_200), (100_000, 2_400)] {
+        for (steps, interval) in [(10_000, 350), (40_000, 1_400), (100_000, 2_800)] {
             assert_eq!(gaps(steps), vec![interval; (steps / interval) as usize]);
         }
     }
