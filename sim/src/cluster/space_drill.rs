@@ -185,6 +185,9 @@ impl Sim {
         if matches!(drill.phase, Phase::Filling | Phase::Updating(_)) {
             self.enlarge_outvoted_disks();
         }
+        if matches!(drill.phase, Phase::Insisting(_)) {
+            self.enlarge_disks_left_behind(drill.deadline);
+        }
         ensure(self.now < drill.deadline, Property::Liveness, || self.describe_drill(&drill))?;
 
         if let Some(leader) = self.leader().filter(|_| self.has_converged()) {
@@ -267,6 +270,31 @@ impl Sim {
             if let Some(volumes) = &mut node.volumes
                 && is_full
                 && excess_bytes > volumes.data.total_bytes / 16
+            {
+                volumes.data.total_bytes *= 2;
+            }
+        }
+    }
+
+    /// Acts as the operator of a node without which the majority has accepted a put, once half of
+    /// the time until the `deadline` has passed.
+    ///
+    /// Such a node rightly stops if it lacks a quarter of its reserve. It may never get that space
+    /// by itself, because the reserve must grow after a leader's snapshot has brought longer files
+    /// (seed 138122823).
+    fn enlarge_disks_left_behind(&mut self, deadline: Instant) {
+        let faults = self.options.faults.as_ref().expect("a drill follows the faults");
+        let Some(committed) = self.leader().map(Replica::applied_index) else { return };
+        if self.now + faults.recovery_timeout / 2 < deadline {
+            return;
+        }
+        for node in &mut self.nodes {
+            let is_left_behind = node.replica().is_some_and(|replica| {
+                replica.full_disk().is_some() && replica.applied_index() < committed
+            });
+            if let Some(volumes) = &mut node.volumes
+                && is_left_behind
+                && volumes.checkpoint_room() < node.checkpoints.reserve_bytes / 4 * 3
             {
                 volumes.data.total_bytes *= 2;
             }
