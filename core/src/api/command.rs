@@ -18,10 +18,9 @@ use serde::{Deserialize, Serialize};
 
 /// The highest cluster version that this build supports, and the one that a new cluster has.
 ///
-/// No behaviour depends on the version yet: the next release that adds a command, or changes what
-/// one does, raises this number. The lower numbers were never published, so tests of rolling
-/// upgrades use them to stand for an older build.
-pub const CLUSTER_VERSION_MAX: u32 = 3;
+/// A release that adds a command or a message between nodes, or changes what one does, raises this
+/// number. Release 0.4 has version 3, and the lower numbers were never published.
+pub const CLUSTER_VERSION_MAX: u32 = 4;
 
 /// Identifies a write within a client session, for deduplication. See [`crate::store::session`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
