@@ -20,6 +20,9 @@ pub struct Config {
     /// The members to bootstrap the cluster with, identical on all of them and at every restart.
     /// They apply until the log contains a configuration. Empty for a node that joins later or has
     /// lost its data; such a node waits for a leader to admit it.
+    ///
+    /// Give them to an empty node only if the cluster is known to be new. A majority of wiped nodes
+    /// that have them, and hear of no other member in time, bootstraps a second cluster.
     pub initial_members: Vec<Member>,
     /// Seeds the election timeouts and the numbers of read requests. It **must** differ between
     /// restarts, or a late reply to the previous process could confirm a stale read.
@@ -30,6 +33,12 @@ pub struct Config {
     /// Whether this node began with a state that an operator has restored. Its cluster is then no
     /// accident, and does not stop for what is left of an older one. Off by default.
     pub is_restored: bool,
+    /// Whether the storage may lack votes or entries that this node has promised, as an old copy
+    /// does. Its vote then counts only in a unanimous election, until [`Event::Confirmed`]. Set it
+    /// at every restart before that event. Off by default.
+    ///
+    /// [`Event::Confirmed`]: crate::Event::Confirmed
+    pub is_unconfirmed: bool,
     /// Whether all nodes encode the same bytes for a snapshot of the same entry. A new leader then
     /// resumes its predecessor's transfer, which otherwise starts again. Off by default.
     pub identical_snapshots: bool,
@@ -61,6 +70,7 @@ impl Config {
             seed,
             bootstrap_delay: None,
             is_restored: false,
+            is_unconfirmed: false,
             identical_snapshots: false,
             keeps_sent_snapshots: false,
             extensions: Extensions::default(),

@@ -160,12 +160,9 @@ pub enum Event {
         /// The foreign leader.
         node: NodeId,
     },
-    /// The node has stopped, because its cluster was bootstrapped at the addresses of an older one.
-    /// The driver must not restart it on the same data.
-    Superseded {
-        /// The member of the older cluster that made contact.
-        by: NodeId,
-    },
+    /// No node emits this. It keeps the numbers of the others.
+    #[doc(hidden)]
+    Retired(NodeId),
     /// Another member's state machine differs from this node's. Raft never emits this; it is for a
     /// caller that compares them.
     StateDiffers {
@@ -179,6 +176,15 @@ pub enum Event {
     Diverged {
         /// The last entry applied to the compared stores.
         index: Index,
+    },
+    /// The node is no longer [unconfirmed](crate::Config::is_unconfirmed).
+    Confirmed,
+    /// The node has stopped after [`Hint::LostWrites`](crate::Hint::LostWrites).
+    HoldsLostWrites {
+        /// The leader that lacks the entries.
+        leader: NodeId,
+        /// This node's commit index.
+        commit: Index,
     },
 }
 
@@ -323,8 +329,13 @@ impl fmt::Display for Event {
             Self::Diverged { index } => {
                 write!(f, "stops: its state after entry {index} differs from the majority's")
             }
-            Self::Superseded { by } => {
-                write!(f, "stops: node {by} belongs to an older cluster with the same addresses")
+            Self::Retired(_) => write!(f, "stops"),
+            Self::Confirmed => write!(f, "is confirmed, so its vote counts again"),
+            Self::HoldsLostWrites { leader, commit } => {
+                write!(
+                    f,
+                    "stops: leader {leader} lacks some of its committed entries up to {commit}"
+                )
             }
             Self::ForeignLeader { node } => {
                 write!(

@@ -201,7 +201,7 @@ pub enum Body {
 
 impl Body {
     /// Whether only a leader sends this kind of message.
-    pub(crate) fn is_from_leader(&self) -> bool {
+    pub fn is_from_leader(&self) -> bool {
         matches!(
             self,
             Self::AppendEntries { .. }
@@ -245,6 +245,9 @@ pub enum VoteRejection {
     /// The candidate's log lacks the voter's committed cluster incarnation, although it looks
     /// up-to-date: it belongs to another cluster.
     LacksCommitted,
+    /// The voter grants its vote, but is [unconfirmed](crate::Config::is_unconfirmed). The vote
+    /// counts only if all voters grant theirs.
+    Unconfirmed,
 }
 
 /// The outcome of AppendEntries.
@@ -288,6 +291,7 @@ impl fmt::Display for VoteRejection {
             Self::NotAdmitted { .. } => write!(f, "the candidate is not admitted to this cluster"),
             Self::ReadLeaseActive => write!(f, "a read lease may still be active (thesis §6.4.1)"),
             Self::VoterNotAdmitted => write!(f, "the voter is not admitted to this cluster"),
+            Self::Unconfirmed => write!(f, "the voter is unconfirmed, so all voters must agree"),
             Self::LacksCommitted => {
                 write!(f, "the candidate's log lacks committed entries (§5.4.3)")
             }

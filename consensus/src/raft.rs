@@ -18,7 +18,7 @@
 //! | Linearizable reads | [`reads`] |
 //! | Log compaction and InstallSnapshot | [`snapshot`] |
 //! | Membership changes | `membership`, [`change`] |
-//! | Nodes that lost their data | [`incarnation`], [`bootstrap`] |
+//! | Nodes that lost their data | [`incarnation`], [`confirmation`], [`bootstrap`] |
 //! | When a node is ready | [`readiness`] |
 //! | Disk writes, full and stalled disks | [`disk`] |
 //!
@@ -29,6 +29,7 @@
 mod bootstrap;
 pub(crate) mod catch_up;
 pub(crate) mod change;
+mod confirmation;
 mod contact;
 pub(crate) mod disk;
 mod election;
@@ -65,7 +66,7 @@ use crate::time::{Instant, micros};
 use crate::validation::RestoreError;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How far a message's term or index may be ahead of this node's. No real cluster gets this far, so
@@ -88,6 +89,7 @@ pub struct Raft {
     outbox: Outbox,
     disk: Disk,
     incarnations: Incarnations,
+    unconfirmed: Option<confirmation::Unconfirmed>,
     /// When a leader of any term was last heard from. Initially the node's start time.
     leader_heard_at: Instant,
     quiet: quiet::Quiet,
@@ -99,8 +101,10 @@ pub struct Raft {
     must_load: bool,
     /// The last entry that the caller has been given to apply, by itself or in a snapshot.
     delivered: Index,
-    /// Whether the node has stopped for good, because its state machine is wrong.
+    /// Whether the node has stopped for good, because its state differs from a quorum's.
     is_diverged: bool,
+    /// Whether the reason is that it has committed entries which the quorum has lost.
+    is_witness: bool,
     /// While acknowledgements are held, the highest index that they may have.
     held_at: Option<Index>,
     /// The latest [`Raft::needed_after`] that a leader has sent.
@@ -158,6 +162,8 @@ pub struct Candidate {
     is_early: bool,
     /// The responses so far; `true` means granted.
     pub votes: BTreeMap<NodeId, bool>,
+    /// The voters among them that are [unconfirmed](confirmation).
+    unconfirmed: BTreeSet<NodeId>,
     /// In a pre-vote that follows this node's own undecided election, the responses in that
     /// election. Votes that slow disks have delayed can still win it. Otherwise empty.
     undecided_votes: BTreeMap<NodeId, bool>,
@@ -206,10 +212,12 @@ impl Raft {
             outbox: Outbox::new(config.limits.held_messages_max),
             disk: Disk::default(),
             incarnations: Incarnations::default(),
+            unconfirmed: config.is_unconfirmed.then(Default::default),
             leader_heard_at: now,
             quiet: quiet::Quiet::default(),
             has_followed: false,
             is_diverged: false,
+            is_witness: false,
             held_at: None,
             needed_after: Index(0),
             next_read_index: 0,
@@ -301,6 +309,12 @@ impl Raft {
                 self.publish_profile((node, incarnation), profile);
             }
             Hint::SaveSnapshot => self.save_snapshot(),
+            Hint::Confirm => self.confirm(),
+            Hint::LostWrites(leader) => {
+                (self.is_diverged, self.is_witness) = (true, true);
+                self.output.events.push(Event::HoldsLostWrites { leader, commit: self.commit });
+                self.become_follower(self.term(), StepDownReason::Diverged);
+            }
             Hint::Diverged(index) => {
                 self.is_diverged = true;
                 self.output.events.push(Event::Diverged { index });
@@ -320,10 +334,7 @@ impl Raft {
             return self.approach_term_of_leader(from, &message);
         }
         self.check_for_predecessor(from, &message);
-        if self.inspect().is_superseded() || self.is_from_straggler(&message) {
-            return;
-        }
-        if Self::has_impossible_terms(&message) {
+        if self.is_from_straggler(&message) || Self::has_impossible_terms(&message) {
             return;
         }
         let is_foreign = self.is_foreign(message.cluster_incarnation);
@@ -453,9 +464,12 @@ impl Raft {
                 self.send_append_reply(from, stream, round, result);
             }
             // A pre-vote does not update the voter's term, so a grant may carry an earlier one.
-            Body::RequestVoteReply { election_term, pre_vote: true, rejection: None, .. } => {
-                self.on_vote_reply(from, election_term, true, None);
-            }
+            Body::RequestVoteReply {
+                election_term,
+                pre_vote: true,
+                rejection: rejection @ (None | Some(VoteRejection::Unconfirmed)),
+                ..
+            } => self.on_vote_reply(from, election_term, true, rejection),
             Body::RequestVote { .. }
             | Body::RequestVoteReply { .. }
             | Body::AppendEntriesReply { .. }
@@ -497,6 +511,7 @@ impl Raft {
     /// Takes the work that all calls since the last output have caused, or returns `None` if there
     /// is none. The more calls come first, the larger are the batches.
     pub fn output(&mut self) -> Option<Output> {
+        self.confirm_if_caught_up();
         self.advance_transfer();
         self.confirm_reads_by_lease();
         self.send_entries();
@@ -684,9 +699,20 @@ impl Inspection<'_> {
         self.raft.is_loading
     }
 
-    /// Whether the node has [stopped as diverged](Hint::Diverged).
+    /// Whether the node has stopped, after [`Hint::Diverged`] or [`Hint::LostWrites`].
     pub fn is_diverged(self) -> bool {
         self.raft.is_diverged
+    }
+
+    /// Whether the node has stopped after [`Hint::LostWrites`].
+    pub fn holds_lost_writes(self) -> bool {
+        self.raft.is_witness
+    }
+
+    /// The [incarnation of the cluster](Configuration::cluster_incarnation), or
+    /// [`Incarnation::UNKNOWN`] until the entry that names it is known to be committed.
+    pub fn cluster_incarnation(self) -> Incarnation {
+        self.raft.configurations.at(self.raft.commit).cluster_incarnation
     }
 
     /// When the election timeout expires; `None` for a leader. See also

@@ -51,7 +51,8 @@ impl Raft {
                 if own.pre_vote {
                     own.undecided_votes.clone()
                 } else {
-                    own.votes.clone()
+                    let counts = |voter| !own.unconfirmed.contains(voter);
+                    own.votes.iter().map(|(voter, vote)| (*voter, *vote && counts(voter))).collect()
                 }
             }
             _ => BTreeMap::new(),
@@ -145,6 +146,7 @@ impl Raft {
             transfer,
             is_early: false,
             votes: BTreeMap::from([(id, true)]),
+            unconfirmed: self.unconfirmed.map(|_| id).into_iter().collect(),
             undecided_votes: BTreeMap::new(),
             election_deadline: self.random_election_deadline(),
         });
@@ -169,7 +171,11 @@ impl Raft {
         let is_for_current_term = !pre_vote && election_term == self.term();
         let Role::Candidate(candidate) = &mut self.role else { return };
         if (candidate.election_term, candidate.pre_vote) == (election_term, pre_vote) {
-            candidate.votes.insert(from, rejection.is_none());
+            let is_unconfirmed = rejection == Some(VoteRejection::Unconfirmed);
+            candidate.votes.insert(from, rejection.is_none() || is_unconfirmed);
+            if is_unconfirmed {
+                candidate.unconfirmed.insert(from);
+            }
             self.tally_votes();
         } else if is_for_current_term && !candidate.undecided_votes.is_empty() {
             let votes = &mut candidate.undecided_votes;
@@ -205,9 +211,7 @@ impl Raft {
     }
 
     fn has_vote_quorum(&self) -> bool {
-        let Role::Candidate(Candidate { votes, .. }) = &self.role else { return false };
-        let has_granted = |voter| votes.get(&voter) == Some(&true);
-        has_granted(self.id()) && self.configuration().has_quorum(has_granted)
+        matches!(&self.role, Role::Candidate(candidate) if self.is_elected(candidate))
     }
 
     /// Becomes leader after winning an election, and sends the first heartbeat (§5.2).
@@ -269,7 +273,7 @@ impl Raft {
             election_term,
             pre_vote,
             incarnation: sender.incarnation,
-            rejection,
+            rejection: rejection.or(self.unconfirmed.map(|_| VoteRejection::Unconfirmed)),
         };
         self.send(candidate, reply);
     }
@@ -417,7 +421,6 @@ impl Inspection<'_> {
         (is_voter || self.raft.incarnations.may_be_only_electable)
             && !self.raft.is_listed_as_other_incarnation()
             && !self.raft.incarnations.not_admitted
-            && !self.is_superseded()
             && !self.raft.is_diverged
             && !self.raft.defers_while_loading()
     }

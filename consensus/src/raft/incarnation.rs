@@ -42,8 +42,6 @@ pub(super) struct Incarnations {
     /// This node is not admitted, so it neither votes nor campaigns. Either no configuration in its
     /// log lists it, or a peer rejected it with [`VoteRejection::NotAdmitted`].
     pub(super) not_admitted: bool,
-    /// This node has stopped for good; see [`bootstrap`](super::bootstrap).
-    pub(super) is_superseded: bool,
     /// This node rejected a candidate with an older log, so it may be the only node that can win.
     /// It may then campaign even as a learner (thesis §4.2.2).
     pub(super) may_be_only_electable: bool,
@@ -153,7 +151,10 @@ impl Raft {
         node: NodeId,
         rejection: Option<VoteRejection>,
     ) {
-        let is_lost = matches!(rejection, None | Some(VoteRejection::VoterNotAdmitted));
+        let is_lost = matches!(
+            rejection,
+            None | Some(VoteRejection::VoterNotAdmitted | VoteRejection::Unconfirmed)
+        );
         if let Some(peer) = self.incarnations.unadmitted.get_mut(&node) {
             peer.lost_until = is_lost.then_some(self.now + self.config.timing.election_timeout_max);
             self.report_if_quorum_lost();
@@ -177,7 +178,7 @@ impl Raft {
     /// leaders must find no followers in the first. By Leader Completeness (§5.4.3), every later
     /// leader of this cluster has the committed entry that names the cluster incarnation.
     pub(super) fn is_foreign(&self, cluster_incarnation: Incarnation) -> bool {
-        let own = self.configurations.at(self.commit).cluster_incarnation;
+        let own = self.inspect().cluster_incarnation();
         own != Incarnation::UNKNOWN && own != cluster_incarnation
     }
 

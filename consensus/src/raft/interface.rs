@@ -99,6 +99,12 @@ pub enum Hint {
     /// The state machine differed from a quorum's after this entry. The node steps down and ignores
     /// all messages for good, so that it can never send its snapshot.
     Diverged(Index),
+    /// This leader has a quorum, but lacks entries that are committed here. The node stops as for
+    /// [`Hint::Diverged`], so that its log stays as it is.
+    LostWrites(NodeId),
+    /// An operator states that this [unconfirmed](crate::Config::is_unconfirmed) node has forgotten
+    /// nothing, or accepts the loss.
+    Confirm,
 }
 
 /// Work for the caller. Handle the fields in the order in which they are listed. Writing, loading
@@ -132,8 +138,8 @@ pub struct Output {
     /// with [`Input::Entries`], however late: the follower gets no other entries meanwhile.
     pub entries: Vec<EntriesRequest>,
     /// What the node did and why, for logs and traces. Alert an operator to
-    /// [`Event::QuorumLost`]. After [`Event::Superseded`] or [`Event::Diverged`], replace the
-    /// node's storage with an empty one.
+    /// [`Event::QuorumLost`]. After [`Event::Diverged`], replace the node's storage with an empty
+    /// one. After [`Event::HoldsLostWrites`], keep it.
     pub events: Vec<Event>,
     /// Entries that have left the log. A caller can drop them on another thread.
     pub compacted: Compacted,

@@ -15,8 +15,9 @@ use std::fmt;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum NotReady {
-    /// An older cluster exists at the node's address.
-    Superseded,
+    /// No node reports this. It keeps the numbers of the others.
+    #[doc(hidden)]
+    Retired,
     /// The node is not in contact with a leader.
     NoLeader,
     /// The node is still loading its snapshot.
@@ -42,12 +43,24 @@ pub enum NotReady {
     /// The node's state machine waits for its storage much longer than that of another voter. Raft
     /// cannot know this, so only the application adds it.
     Slow,
+    /// The node is [unconfirmed](crate::Config::is_unconfirmed), and has no leader to confirm it.
+    Unconfirmed,
+    /// The node has stopped, because it has committed entries that the majority has lost.
+    LostWrites,
 }
 
 impl fmt::Display for NotReady {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Superseded => "an older cluster exists at this address; see the node's log",
+            Self::Retired => "the node has stopped; see its log",
+            Self::Unconfirmed => {
+                "the data directory may be an old copy, so its vote counts only if all voters are \
+                 up; start them, or see raft-kv confirm --help"
+            }
+            Self::LostWrites => {
+                "the node has stopped, because it has committed writes that the majority lacks; \
+                 keep its data directory, and rescue them with raft-kv export"
+            }
             Self::NoLeader => "no leader is in contact; check that a majority of voters is up",
             Self::Loading => "the snapshot is still loading; wait",
             Self::NotAdmitted => {
@@ -97,7 +110,9 @@ impl Inspection<'_> {
     /// Why this node is not ready, given the index that it has `applied`. Empty if it is ready. A
     /// learner that is meant to stay one needs no vote to be ready.
     pub fn not_ready(self, applied: Index) -> Vec<NotReady> {
-        if self.raft.is_diverged {
+        if self.raft.is_witness {
+            return vec![NotReady::LostWrites];
+        } else if self.raft.is_diverged {
             return vec![NotReady::Diverged];
         }
         let (latest, committed) =
@@ -108,8 +123,8 @@ impl Inspection<'_> {
         });
         let (has_leader, disk) = (self.raft.leader().is_some(), self.disk_health());
         let reasons = [
-            (self.is_superseded(), NotReady::Superseded),
             (!has_leader, NotReady::NoLeader),
+            (!has_leader && self.is_unconfirmed(), NotReady::Unconfirmed),
             (self.raft.is_loading, NotReady::Loading),
             (!is_admitted, NotReady::NotAdmitted),
             (is_admitted && !has_final_role, NotReady::NotPromoted),

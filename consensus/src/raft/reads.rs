@@ -196,7 +196,7 @@ impl Raft {
         }
         let Role::Leader(leader) = &mut self.role else { return };
         for read in std::mem::take(&mut leader.reads.new) {
-            self.confirm(read);
+            self.confirm_read(read);
         }
     }
 
@@ -228,10 +228,10 @@ impl Raft {
                 confirmed.push(read);
             }
         }
-        confirmed.into_iter().for_each(|read| self.confirm(read));
+        confirmed.into_iter().for_each(|read| self.confirm_read(read));
     }
 
-    fn confirm(&mut self, PendingRead { reader, index }: PendingRead) {
+    fn confirm_read(&mut self, PendingRead { reader, index }: PendingRead) {
         match reader {
             Reader::Local(token) => self.output.reads.push(ConfirmedRead { token, index }),
             Reader::Follower(node, number) => {
