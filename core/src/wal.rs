@@ -26,6 +26,7 @@
 //! Data with a valid checksum that cannot be decoded is neither: it is [`Unsupported`].
 
 mod index;
+mod last_record;
 mod rebuild;
 mod record;
 mod replay;

@@ -105,6 +105,13 @@ pub(crate) struct Found {
     index: LogIndex,
 }
 
+impl Found {
+    /// See [`Tail::is_last_record_corrupt`].
+    pub(crate) fn is_last_record_corrupt(&self) -> bool {
+        self.replayed.tail.is_last_record_corrupt
+    }
+}
+
 /// The state that a node starts with.
 pub(crate) struct Recovered {
     pub(crate) durable: Durable,
@@ -598,7 +605,7 @@ mod tests {
         let has_stale_record = |adjust: fn(&mut Tail)| {
             let mut disk = disk_with_a_hole();
             let mut found = disk.read().expect("a torn tail is not corruption");
-            assert!(found.replayed.tail.torn);
+            assert!(found.replayed.tail.torn && !found.is_last_record_corrupt());
             adjust(&mut found.replayed.tail);
             disk.open(Instant(1), found, &mut Sometimes::default()).has_stale_record
         };

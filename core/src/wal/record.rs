@@ -141,7 +141,7 @@ pub(crate) fn has_header_for(bytes: &[u8], position: u64) -> bool {
 }
 
 /// The salted CRC-32 of a record, excluding the checksum field itself.
-fn checksum(salt: u32, record: &[u8]) -> u32 {
+pub(super) fn checksum(salt: u32, record: &[u8]) -> u32 {
     crc32(crc32(salt, &record[..4]), &record[8..])
 }
 

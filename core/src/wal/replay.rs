@@ -6,6 +6,7 @@ use crate::raft::{Entry, HardState, SnapshotMeta};
 use crate::values::CorruptFile;
 use crate::wal::Unsupported;
 use crate::wal::index::{LogIndex, Scan};
+use crate::wal::last_record;
 use crate::wal::record::{self, ALIGN, Body, Record};
 use crate::wal::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use std::fmt;
@@ -49,6 +50,9 @@ pub struct Tail {
     /// segments that never came into use. The driver must zero that data and remove those segments
     /// before writing.
     pub torn: bool,
+    /// Whether the record at `offset` is shown to be corrupt, and not torn. It is discarded like a
+    /// torn one, so `torn` is set too, but the node may have acknowledged it.
+    pub is_last_record_corrupt: bool,
 }
 
 /// Why a WAL is unusable. Every variant but `Unsupported` is corruption: the loss of data that was
@@ -219,7 +223,12 @@ impl Replay {
         }
         // A torn write may have left nothing while a later write survived intact. That later record
         // must be erased too, or it could become valid again.
-        self.has_torn_write = record::has_header_for(rest, tail.position) || has_records;
+        let has_torn_write = record::has_header_for(rest, tail.position) || has_records;
+        // So must other remains, where the judgement of the last record relies on zeros.
+        let has_remains = last_record::is_never_recycled(tail) && !last_record::is_blank(rest);
+        let is_corrupt = last_record::is_corrupt(rest, salt, tail);
+        self.has_torn_write = has_torn_write || has_remains || is_corrupt;
+        self.replayed.tail.is_last_record_corrupt = is_corrupt;
         Ok(())
     }
 
