@@ -24,6 +24,7 @@
 //! | [`capacity`], `quota`, `alarm` | The limits on that, and the alarms that stop writes |
 //! | `references` | Finds the versions that refer to large values |
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
+//! | `jump` | The first revision of a restored cluster |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
 mod accounts;
@@ -39,6 +40,7 @@ mod digest;
 pub mod footprint;
 mod history;
 pub mod journal;
+mod jump;
 pub mod lease;
 mod mvcc;
 mod page;
@@ -64,6 +66,7 @@ use crate::id::{Incarnation, Index, Revision};
 use crate::store::auth::Auth;
 use crate::store::claims::Claims;
 use crate::store::journal::Journal;
+use crate::store::jump::Jump;
 use crate::store::lease::Leases;
 use crate::store::mvcc::Mvcc;
 use crate::store::session::Sessions;
@@ -101,6 +104,8 @@ pub struct Store {
     backups: Backups,
     last_purge: Purge,
     ancestor: Option<Incarnation>,
+    /// `None` unless the cluster was restored without an explicit bump.
+    jump: Option<Jump>,
     /// Local to this node, like garbage.
     history_notes: HistoryNotes,
 }
@@ -180,6 +185,7 @@ impl Store {
             alarms: self.alarms.clone(),
             backups: self.backups,
             last_purge: self.last_purge,
+            jump: self.jump,
             ..Self::default()
         };
         std::mem::replace(self, placeholder)

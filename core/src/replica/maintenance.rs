@@ -82,7 +82,9 @@ impl Maintenance {
 fn next_settings(state: &State, cluster_version: u32) -> Option<Write> {
     let sessions_max = state.store.sessions_max(&state.config.limits);
     let settings = Settings { cluster_version, sessions_max };
-    (settings != state.store.settings()).then_some(Write::Configure(settings))
+    // Any command makes a restored store jump, and its clients wait for that.
+    let is_due = settings != state.store.settings() || state.store.awaits_first_revision();
+    is_due.then_some(Write::Configure(settings))
 }
 
 fn next_compaction(state: &State) -> Option<Write> {

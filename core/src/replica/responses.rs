@@ -19,6 +19,9 @@ use crate::wal::LogRange;
 impl Replica {
     /// Serves the confirmed reads whose read index has been applied.
     pub(super) fn serve_reads(&mut self) {
+        if self.state.store.awaits_first_revision() {
+            return;
+        }
         let mut ready = self.pending.take_ready_reads(self.state.applied.index).into_iter();
         for count in 0.. {
             if count % Store::PREFETCH_BATCH == 0 {

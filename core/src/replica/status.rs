@@ -82,6 +82,9 @@ impl Replica {
         if self.disk_health() == DiskHealth::Hung && !reasons.contains(&NotReady::DiskHung) {
             reasons.push(NotReady::DiskHung);
         }
+        if reasons.is_empty() && self.state.store.awaits_first_revision() {
+            reasons.push(NotReady::CatchingUp);
+        }
         reasons.extend(self.speed_check.is_slow().then_some(NotReady::Slow));
         reasons
     }

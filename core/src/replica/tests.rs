@@ -6,6 +6,7 @@ mod cold_work;
 mod excerpt;
 mod fixture;
 mod journal;
+mod jump;
 mod leases;
 mod slow_disks;
 mod undo;

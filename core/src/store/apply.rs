@@ -44,6 +44,7 @@ impl Store {
         time: ClusterTime,
         command: &Command,
     ) -> Result<(Index, Result<Outcome, Error>), CorruptFile> {
+        self.jump_if_awaited(command.time);
         self.leases.clock = self.leases.clock_at(time);
         self.stamps.begin(command);
         let Command { session, write, caller, .. } = command;

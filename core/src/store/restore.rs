@@ -1,7 +1,7 @@
 //! Prepares a store for a new cluster: from a backup, or from the history of another database.
 //! Also lists the content of a store for another database.
 
-use crate::api::{Backups, Item, Stamp, TTL_MAX, TTL_MIN};
+use crate::api::{AuthChange, Backups, Item, Stamp, TTL_MAX, TTL_MIN};
 use crate::bytes::Bytes;
 use crate::id::{Incarnation, LeaseId, Revision};
 use crate::store::auth::Auth;
@@ -10,9 +10,27 @@ use crate::store::version::{Position, Version, VersionData};
 use crate::store::{Purge, Store};
 use crate::time::ClusterTime;
 use crate::values::{CorruptFile, ValueReader};
+use serde::{Deserialize, Serialize};
 
 /// The highest revision. etcd's API carries revisions as signed numbers.
-const REVISION_MAX: u64 = i64::MAX as u64;
+pub(super) const REVISION_MAX: u64 = i64::MAX as u64;
+
+/// How a restore raises the revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Bump {
+    /// Skips past the backup's revision and past this one. The new cluster then
+    /// [jumps](Store::await_first_revision) to a revision that follows from its leader's clock.
+    ToClock(Revision),
+    /// Adds exactly this number. 0 keeps the revision and the history.
+    By(u64),
+}
+
+impl Default for Bump {
+    fn default() -> Self {
+        Self::ToClock(Revision(0))
+    }
+}
 
 impl Store {
     /// The timestamp of the last applied command. A cluster that starts from this store must
@@ -41,9 +59,29 @@ impl Store {
         self.leases.renew_all();
         self.auth.discard_token_key();
         self.alarms.clear();
+        self.jump = None;
         (self.backups, self.last_purge) = (Backups::default(), Purge::default());
         self.ancestor = self.ancestor.or((parent != Incarnation::UNKNOWN).then_some(parent));
         Some(self)
+    }
+
+    /// Does as [`Store::restored`], with either kind of `bump`.
+    pub fn restored_with(self, bump: Bump, parent: Incarnation) -> Option<Self> {
+        match bump {
+            Bump::By(revisions) => self.restored(revisions, parent),
+            Bump::ToClock(after) => {
+                let from = self.written_revision();
+                let revisions = after.0.saturating_sub(self.revision().0).saturating_add(1);
+                let mut store = self.restored(revisions, parent)?;
+                store.await_first_revision(from);
+                Some(store)
+            }
+        }
+    }
+
+    /// Turns authentication off without a command, and keeps the users and roles.
+    pub fn disable_auth(&mut self) {
+        self.auth.apply(&AuthChange::Disable).expect("it needs no space and no user");
     }
 
     /// Gives up what cannot be read, for the rescue of a corrupt directory. Blocks. If any value is
@@ -161,6 +199,11 @@ impl Import {
     /// The store so far, for [`Values::spill`](crate::values::Values::spill).
     pub fn store_mut(&mut self) -> &mut Store {
         &mut self.store
+    }
+
+    /// Records the first cluster that had the data, if that is known. See [`Store::ancestor`].
+    pub fn set_ancestor(&mut self, cluster: Incarnation) {
+        self.store.ancestor = (cluster != Incarnation::UNKNOWN).then_some(cluster);
     }
 
     /// Adds a lease with a time to live in seconds.

@@ -9,8 +9,10 @@ use crate::checksum::crc32;
 use crate::files::Directory;
 use crate::id::{ClaimId, ClientId, Incarnation, Index, LeaseId, Revision};
 use crate::store::auth::Auth;
+use crate::store::jump::Jump;
 use crate::store::lease::{Lease, LeaseClock, Leases};
 use crate::store::mvcc::Mvcc;
+use crate::store::restore::REVISION_MAX;
 use crate::store::session::{CachedResponse, Sessions};
 use crate::store::version::{OwnedVersion, Position, Version, VersionData};
 use crate::store::{Capacity, Purge, Store};
@@ -77,6 +79,8 @@ pub(crate) enum Part {
     Quota(u64),
     /// The latest purge, if there has been one. It follows the limits.
     Purge(Purge),
+    /// The revision jump of a restored cluster. It precedes the provenance.
+    Jump(Jump),
 }
 
 /// The store's times, [`Store::backups`] and [`Store::ancestor`].
@@ -169,6 +173,7 @@ pub(crate) enum Cursor {
     Capacity,
     Quota,
     Purge,
+    Jump,
     Provenance,
     Alarm(Alarm),
     Key(Key),
@@ -218,6 +223,9 @@ impl Store {
         let has_purge = *cursor < Cursor::Purge && self.last_purge != Purge::default();
         let limits =
             limits.chain(has_purge.then_some((Cursor::Purge, Some(Part::Purge(self.last_purge)))));
+
+        let jump = self.jump.filter(|_| *cursor < Cursor::Jump);
+        let limits = limits.chain(jump.map(|jump| (Cursor::Jump, Some(Part::Jump(jump)))));
 
         let provenance = Provenance {
             wall_time: self.wall_time(),
@@ -440,6 +448,7 @@ impl Builder {
             Part::Capacity(_) => Cursor::Capacity,
             Part::Quota(_) => Cursor::Quota,
             Part::Purge(_) => Cursor::Purge,
+            Part::Jump(_) => Cursor::Jump,
             Part::Provenance(_) => Cursor::Provenance,
             Part::Alarm(alarm) => Cursor::Alarm(*alarm),
             Part::Key(version) => Cursor::Key(version.key.clone()),
@@ -459,6 +468,11 @@ impl Builder {
             Part::Purge(purge) => {
                 self.store.last_purge = purge;
                 purge != Purge::default() && purge.revision <= self.store.compact_revision()
+            }
+            Part::Jump(jump) => {
+                self.store.jump = Some(jump);
+                let has_room = self.store.revision().0 <= REVISION_MAX / 2;
+                jump.to.map_or(has_room, |to| to <= self.store.compact_revision())
             }
             Part::Provenance(provenance) => {
                 let Provenance { wall_time, proposed_at, backups, ancestor } = provenance;

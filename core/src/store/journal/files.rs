@@ -205,6 +205,7 @@ impl Store {
         self.has_gap()
             || self.has_corrupt_journal()
             || self.journal.files.progress.purge != self.last_purge.index
+            || self.journal.files.progress.revision < self.jumped_to()
     }
 
     /// Whether a restart would fail, unless a checkpoint precedes it.

@@ -109,7 +109,8 @@ impl Store {
     /// have removed from their files, such as a leaked secret.
     pub(crate) fn restrict_undo(&mut self, since: Index, applied: Index, is_admitted: bool) {
         let is_kept = is_admitted && applied > since;
-        self.give_up_undo(if is_kept { self.last_purge.revision } else { self.compact_revision() });
+        let first = self.last_purge.revision.max(self.jumped_to());
+        self.give_up_undo(if is_kept { first } else { self.compact_revision() });
     }
 
     /// Gives up the compacted changes that have outlived the retention at `now`.
