@@ -21,6 +21,8 @@ pub struct Config {
     pub bootstrap_delay: Option<Duration>,
     /// See [`raft::Config::is_restored`].
     pub is_restored: bool,
+    /// See [`raft::Config::is_unconfirmed`].
+    pub is_unconfirmed: bool,
     /// Whether the transport never duplicates a message, as is true of TCP connections. If it can,
     /// the leader's rejection of a forwarded write proves nothing, because it may have accepted a
     /// duplicate.
@@ -45,6 +47,7 @@ impl Config {
             initial_members: members,
             bootstrap_delay: None,
             is_restored: false,
+            is_unconfirmed: false,
             no_duplicates: true,
             seed,
             extensions: Extensions::default(),
@@ -58,6 +61,7 @@ impl Config {
         let mut config = raft::Config::new(self.id, self.incarnation, members, self.seed);
         config.bootstrap_delay = self.bootstrap_delay;
         config.is_restored = self.is_restored;
+        config.is_unconfirmed = self.is_unconfirmed;
         config.identical_snapshots = true;
         config.keeps_sent_snapshots = true;
         config.extensions = self.extensions;

@@ -1,37 +1,35 @@
-//! Stops the members of a cluster that a restore or `--force-new-cluster` has replaced.
+//! How a node learns of nodes with which it has no link: those of other clusters, and the members
+//! that an empty node waits for.
 //!
-//! A restored cluster has a new ID, so it never exchanges entries with the old one. That is not
-//! enough: if a majority of the old members boots again, they elect a leader of their own, and
-//! clients see two clusters behind one list of addresses.
+//! Two such nodes exchange [`Announcement`]s on a connection of their own. [`Fence`] says whom to
+//! call and keeps the recent answers, and [`decide`] judges them. The driver moves the
+//! announcements, and passes on only those of authenticated peers.
 //!
-//! Each member of the new cluster therefore keeps a [`Succession`], which says what the cluster has
-//! replaced. Nodes that may belong to different clusters exchange [`Announcement`]s, and a node
-//! stops for good if all of these hold:
-//!
-//! 1. **The other cluster works.** It has a leader, and so a quorum. A minority that was restored
-//!    by mistake stops nobody.
-//! 2. **This node's cluster is related to it, and older.** An unrelated cluster may have inherited
-//!    an address, and is left alone.
-//! 3. **The two compete for an address.** A restore at other addresses is a copy, as in a drill,
-//!    and the original goes on.
-//!
-//! [`Fence`] makes these decisions, and says whom to call. Its driver moves the announcements, and
-//! passes on only those of authenticated peers. `docs/protocol.md` has examples.
+//! The main use is fencing. A restored cluster has a new ID, so it never exchanges entries with its
+//! source. But if a majority of the old members boots again, they elect a leader of their own. A
+//! cluster whose [`Succession`] says that it replaces its source therefore keeps calling the old
+//! members, and those stop. Any other two clusters that meet only report each other.
 
 mod succession;
 #[cfg(test)]
 mod tests;
 
-pub use succession::Succession;
+pub use succession::{Intent, Succession};
 
-use crate::id::{ClusterId, Incarnation, NodeId};
+use crate::id::{ClusterId, Incarnation, NodeId, Revision};
 use crate::raft::Configuration;
+use crate::startup::{Answer, Content, Decision, Directory, Flags, decide};
+use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The pause between two [rounds](Fence::begin_round) of calls.
-pub const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause while a node may create a cluster. It is shorter than an election timeout, so that
+/// all initial members take part in the first election.
+const BOOTSTRAP_INTERVAL: Duration = Duration::from_millis(200);
 
 /// For how many rounds a node keeps calling an address after the last reason to do so.
 const CALL_ROUNDS: u32 = 5;
@@ -43,7 +41,7 @@ const HEARD_ROUNDS: u32 = 3;
 const ADDRESSES_MAX: usize = 64;
 
 /// What a node tells a node that may belong to another cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
     /// The sender's cluster.
     pub cluster: ClusterId,
@@ -55,58 +53,47 @@ pub struct Announcement {
     pub address: String,
     /// Whether the sender has a log or a snapshot.
     pub has_data: bool,
+    /// Whether it has set corrupt files aside, which may be the last copy of the data.
+    pub has_quarantined_data: bool,
     /// Whether the sender knows a current leader.
     pub has_leader: bool,
     /// The addresses of the members in the sender's configuration.
     pub members: Vec<String>,
-    /// What its cluster has replaced, if that was restored and the sender knows it.
+    /// Where its cluster came from, if that was restored and the sender knows it.
     pub succession: Option<Succession>,
+    /// How far its store has come. This is for people, and decides nothing.
+    pub last_write: LastWrite,
 }
 
-/// The present state of a node, as far as fencing depends on it.
+/// The latest revision of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LastWrite {
+    /// The revision, or 0 if the store is not loaded.
+    pub revision: Revision,
+    /// When it was written, or 0 if that is not known.
+    pub time: UnixTime,
+}
+
+/// The present state of a node, as far as its announcements depend on it.
 #[derive(Clone, Copy, Debug)]
 pub struct Standing<'a> {
     /// The node's latest configuration. It is empty while the node waits for a cluster.
     pub configuration: &'a Configuration,
-    /// Whether that configuration is known to be committed.
-    pub is_committed: bool,
+    /// Whether the entry that names the cluster's incarnation is known to be committed.
+    pub has_formed: bool,
     /// Whether the node has a log or a snapshot.
     pub has_data: bool,
     /// Whether it knows a current leader.
     pub has_leader: bool,
+    /// How far its store has come.
+    pub last_write: LastWrite,
 }
 
 impl Standing<'_> {
     /// Another leader can overwrite an uncommitted entry, and the incarnation that it names.
     fn committed_incarnation(&self) -> Incarnation {
-        if self.is_committed {
-            self.configuration.cluster_incarnation
-        } else {
-            Incarnation::UNKNOWN
-        }
+        if self.has_formed { self.configuration.cluster_incarnation } else { Incarnation::UNKNOWN }
     }
-
-    /// Whether the cluster uses one of `addresses`. A learner that has never responded does not
-    /// count, because an operator may have added the address of a running copy by mistake.
-    fn uses_any(&self, addresses: &[String]) -> bool {
-        self.configuration.members.values().any(|member| {
-            let has_responded = member.incarnation != Incarnation::UNKNOWN;
-            let is_established = has_responded || self.configuration.is_voter(member.id);
-            is_established && addresses.contains(&member.address)
-        })
-    }
-}
-
-/// What the driver must do about an announcement.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// Nothing.
-    Continue,
-    /// Store this succession durably, and give it to the [`Fence`] of every later start.
-    Remember(Succession),
-    /// Stop serving, keep the data, and refuse later starts. The sender's cluster has replaced this
-    /// node's.
-    Stop,
 }
 
 /// A node with data that competes with this node's cluster, or that this empty node could lose.
@@ -120,44 +107,68 @@ pub struct ForeignNode {
     pub cluster: ClusterId,
     /// Whether it knows a current leader.
     pub has_leader: bool,
+    /// What its cluster is to this node's.
+    pub relation: Relation,
+    /// How far its store has come.
+    pub last_write: LastWrite,
 }
 
-/// Who a node is. This does not change while it runs.
+/// What another cluster is to a node's own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Relation {
+    /// The node's cluster was restored from it.
+    Source,
+    /// It was restored from the node's cluster, as a copy.
+    Copy,
+    /// It was restored from the node's cluster, in order to replace that.
+    Replacement,
+    /// Both were restored in order to replace the same cluster.
+    RivalReplacement,
+    /// Any other cluster.
+    Other,
+}
+
+impl Relation {
+    /// Describes the other cluster, as in "it is ...".
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Source => "the cluster from which this one was restored",
+            Self::Copy => "a restored copy of this cluster",
+            Self::Replacement => "a restore that is meant to replace this cluster",
+            Self::RivalReplacement => "another replacement of the cluster that this one replaces",
+            Self::Other => "another cluster",
+        }
+    }
+}
+
+/// A recent announcement.
 #[derive(Clone, Debug)]
-pub struct Local {
-    /// Its cluster.
-    pub cluster: ClusterId,
-    /// Its ID.
-    pub node: NodeId,
-    /// The `host:port` at which peers reach it.
-    pub address: String,
-    /// Whether it is an initial member of a cluster that began empty.
-    pub is_bootstrapped: bool,
+struct Heard {
+    announcement: Announcement,
+    /// Whether this node has called the sender, at the address under which this is kept.
+    was_called: bool,
+    rounds: u32,
 }
 
-/// Decides whom a node calls, and whether it must stop.
+/// Says whom a running node calls, and keeps what it needs to [`decide`] again.
 #[derive(Clone, Debug)]
 pub struct Fence {
-    local: Local,
-    succession: Option<Succession>,
+    flags: Flags,
+    directory: Directory,
     /// The peers that have got a link since the last round.
     linked: BTreeSet<String>,
     /// The addresses to call, each with its remaining rounds.
     calls: BTreeMap<String, u32>,
-    /// The latest announcement from each address, with its remaining rounds.
-    heard: BTreeMap<String, (Announcement, u32)>,
+    /// The latest announcement from each address.
+    heard: BTreeMap<String, Heard>,
 }
 
 impl Fence {
-    /// Creates the fence of a process, with the `succession` that its data directory holds.
-    pub fn new(local: Local, succession: Option<Succession>) -> Self {
-        Self {
-            local,
-            succession,
-            linked: BTreeSet::new(),
-            calls: BTreeMap::new(),
-            heard: BTreeMap::new(),
-        }
+    /// Creates the fence of a process that has opened this `directory`.
+    pub fn new(flags: Flags, directory: Directory) -> Self {
+        let (linked, calls, heard) = Default::default();
+        Self { flags, directory, linked, calls, heard }
     }
 
     /// Reports that a handshake with the peer at `address` has failed because the clusters differ.
@@ -172,33 +183,40 @@ impl Fence {
         }
     }
 
-    /// Whether rounds are needless until the next report. That is so in a cluster that was never
-    /// restored and meets no other.
-    pub fn is_idle(&self) -> bool {
-        self.former_addresses().is_empty()
+    /// The pause before the next round, or `None` if rounds are needless until the next report.
+    /// That is so in a formed cluster that replaces no other and meets none.
+    pub fn pause(&self) -> Option<Duration> {
+        let is_empty = self.directory.content == Content::Empty;
+        if is_empty && self.flags.may_create() {
+            return Some(BOOTSTRAP_INTERVAL);
+        }
+        let is_idle = !is_empty
+            && self.replaced_addresses().is_empty()
             && self.linked.is_empty()
             && self.calls.is_empty()
-            && self.heard.is_empty()
+            && self.heard.is_empty();
+        (!is_idle).then_some(ROUND_INTERVAL)
     }
 
-    /// Returns the addresses with which to exchange announcements now. The driver begins the next
-    /// round [`ROUND_INTERVAL`] after those calls have ended.
+    /// Returns the addresses with which to exchange announcements now.
     pub fn begin_round(&mut self, standing: Standing<'_>) -> BTreeSet<String> {
-        let is_member = |address: &str| standing.configuration.member_at(address).is_some();
+        self.observe(standing);
         for address in std::mem::take(&mut self.linked) {
             // A new member must learn the succession, and an empty node who has its cluster's data.
-            let may_be_survivor = !standing.has_data && !is_member(&address);
-            if self.succession.is_some() || may_be_survivor {
+            if self.directory.succession.is_some() || !standing.has_data {
                 self.call(&address);
             }
         }
         let mut addresses = BTreeSet::from_iter(self.calls.keys().cloned());
         // Members are dialed anyway, so a mismatch there is reported.
-        let is_unknown = |address: &&String| !is_member(address) && **address != self.local.address;
-        let former = self.former_addresses().iter().filter(is_unknown);
-        addresses.extend(former.cloned());
+        let is_unknown = |address: &&String| standing.configuration.member_at(address).is_none();
+        addresses.extend(self.replaced_addresses().iter().filter(is_unknown).cloned());
+        if !standing.has_data {
+            addresses.extend(self.flags.initial_members.iter().cloned());
+        }
+        addresses.remove(&self.flags.address);
         self.calls.retain(|_, rounds| count_down(rounds));
-        self.heard.retain(|_, (_, rounds)| count_down(rounds));
+        self.heard.retain(|_, heard| count_down(&mut heard.rounds));
         addresses
     }
 
@@ -206,44 +224,70 @@ impl Fence {
     pub fn announcement(&self, standing: Standing<'_>) -> Announcement {
         let members = standing.configuration.members.values();
         Announcement {
-            cluster: self.local.cluster,
+            cluster: self.directory.cluster,
             incarnation: standing.committed_incarnation(),
-            node: self.local.node,
-            address: self.local.address.clone(),
+            node: self.flags.node,
+            address: self.flags.address.clone(),
             has_data: standing.has_data,
+            has_quarantined_data: self.directory.has_quarantined_data,
             has_leader: standing.has_leader,
             members: members.map(|member| member.address.clone()).collect(),
-            succession: self.succession.clone(),
+            succession: self.directory.succession.clone(),
+            last_write: standing.last_write,
         }
     }
 
-    /// Judges the announcement of an authenticated peer.
+    /// Takes note of the announcement of an authenticated peer. If it is the response to a call,
+    /// `called` is the address that was called, which the peer may know by another name.
     ///
-    /// If it is the response to a call, `dialed` is the address that was called. The peer occupies
-    /// that address even if it knows it by another name, such as `localhost` for `127.0.0.1`.
+    /// Returns a succession that the node has learned from a fellow member. The driver stores it,
+    /// so that the knowledge outlasts the initial members.
     pub fn receive(
         &mut self,
         standing: Standing<'_>,
-        other: &Announcement,
-        dialed: Option<&str>,
-    ) -> Verdict {
-        let has_same_id = other.cluster == self.local.cluster;
+        other: Announcement,
+        called: Option<&str>,
+    ) -> Option<Succession> {
+        self.observe(standing);
+        let address = called.unwrap_or(&other.address).to_owned();
+        let has_same_id = other.cluster == self.directory.cluster;
         let incarnation = standing.committed_incarnation();
-        let are_formed = ![incarnation, other.incarnation].contains(&Incarnation::UNKNOWN);
-        if has_same_id && are_formed && incarnation == other.incarnation {
-            self.calls.remove(&other.address);
-            self.heard.remove(&other.address);
-            return self.learn(other.succession.as_ref());
+        let have_formed = ![incarnation, other.incarnation].contains(&Incarnation::UNKNOWN);
+        if has_same_id && have_formed && incarnation == other.incarnation {
+            self.calls.remove(&address);
+            self.heard.remove(&address);
+            let learned = other.succession.filter(|_| self.directory.succession.is_none())?;
+            return Some(self.directory.succession.insert(learned).clone());
         }
-        if self.heard.len() < ADDRESSES_MAX || self.heard.contains_key(&other.address) {
-            self.heard.insert(other.address.clone(), (other.clone(), HEARD_ROUNDS));
+        // Two restores of one file have the same ID, so only the incarnations will tell. And two
+        // clusters that compete go on reporting each other.
+        let is_pending = has_same_id && !have_formed && (standing.has_data || other.has_data);
+        if is_pending || (has_same_id && have_formed) {
+            self.call(&address);
         }
-        if has_same_id && !are_formed {
-            // Two restores of one file give the same ID, so only the incarnations will tell.
-            self.call(&other.address);
-            return Verdict::Continue;
+        let earlier = self.heard.get(&address);
+        if earlier.is_some() || self.heard.len() < ADDRESSES_MAX {
+            let was_called = called.is_some()
+                || earlier.is_some_and(|heard| heard.was_called && heard.announcement == other);
+            self.heard
+                .insert(address, Heard { announcement: other, was_called, rounds: HEARD_ROUNDS });
         }
-        if self.is_replaced_by(standing, other, dialed) { Verdict::Stop } else { Verdict::Continue }
+        None
+    }
+
+    /// The recent announcements, as input for [`decide`].
+    pub fn answers(&self) -> Vec<Answer> {
+        let answer = |(address, heard): (&String, &Heard)| Answer::Announced {
+            called: heard.was_called.then(|| address.clone()),
+            announcement: Box::new(heard.announcement.clone()),
+        };
+        self.heard.iter().map(answer).collect()
+    }
+
+    /// What the node would do if it started now, with these `answers`.
+    pub fn decide(&mut self, standing: Standing<'_>, answers: &[Answer]) -> Decision {
+        self.observe(standing);
+        decide(&self.flags, &self.directory, answers)
     }
 
     /// The addresses of all nodes that have lately made contact, and may not be fellow members.
@@ -255,95 +299,58 @@ impl Fence {
     /// empty, all that have data and expect it to be a member.
     pub fn foreign_nodes(&self, standing: Standing<'_>) -> Vec<ForeignNode> {
         let incarnation = standing.committed_incarnation();
-        let is_notable = |other: &&Announcement| {
-            let are_formed = ![incarnation, other.incarnation].contains(&Incarnation::UNKNOWN);
-            let is_other_cluster = other.cluster != self.local.cluster
-                || (are_formed && other.incarnation != incarnation);
-            let shares_address = other.members.contains(&self.local.address)
-                || standing.configuration.member_at(&other.address).is_some();
-            other.has_data && shares_address && (is_other_cluster || !standing.has_data)
+        let describe = |(address, heard): (&String, &Heard)| {
+            let other = &heard.announcement;
+            let have_formed = ![incarnation, other.incarnation].contains(&Incarnation::UNKNOWN);
+            let is_other_cluster = other.cluster != self.directory.cluster
+                || (have_formed && other.incarnation != incarnation);
+            let relation = self.relation_to(incarnation, other);
+            // The source of a copy lists the copy's address under the name that it has called.
+            let competes = other.members.contains(&self.flags.address)
+                || standing.configuration.member_at(address).is_some()
+                || matches!(relation, Relation::RivalReplacement | Relation::Source);
+            let is_notable = other.has_data && competes && (is_other_cluster || !standing.has_data);
+            is_notable.then(|| ForeignNode {
+                node: other.node,
+                address: other.address.clone(),
+                cluster: other.cluster,
+                has_leader: other.has_leader,
+                relation,
+                last_write: other.last_write,
+            })
         };
-        let describe = |other: &Announcement| ForeignNode {
-            node: other.node,
-            address: other.address.clone(),
-            cluster: other.cluster,
-            has_leader: other.has_leader,
-        };
-        self.heard.values().map(|(other, _)| other).filter(is_notable).map(describe).collect()
+        self.heard.iter().filter_map(describe).collect()
     }
 
-    fn former_addresses(&self) -> &[String] {
-        self.succession.as_ref().map_or(&[], |succession| &succession.former_addresses)
+    fn relation_to(&self, incarnation: Incarnation, other: &Announcement) -> Relation {
+        match (&self.directory.succession, &other.succession) {
+            (Some(own), _) if own.is_from(other.incarnation) => Relation::Source,
+            (_, Some(theirs)) if theirs.replaces(incarnation) => Relation::Replacement,
+            (_, Some(theirs)) if theirs.is_from(incarnation) => Relation::Copy,
+            (Some(own), Some(theirs))
+                if own.replaces(theirs.source) && theirs.replaces(own.source) =>
+            {
+                Relation::RivalReplacement
+            }
+            _ => Relation::Other,
+        }
+    }
+
+    /// Brings the description of the directory up to date.
+    fn observe(&mut self, standing: Standing<'_>) {
+        self.directory.content = Content::of(standing);
+    }
+
+    /// Where the members of the cluster that this one replaces have run.
+    fn replaced_addresses(&self) -> &[String] {
+        let replacing = self.directory.succession.as_ref().filter(|own| own.replaces(own.source));
+        replacing.map_or(&[], |succession| &succession.source_addresses)
     }
 
     fn call(&mut self, address: &str) {
         let has_room = self.calls.len() < ADDRESSES_MAX || self.calls.contains_key(address);
-        if has_room && address != self.local.address {
+        if has_room && address != self.flags.address {
             self.calls.insert(address.to_owned(), CALL_ROUNDS);
-        }
-    }
-
-    /// Takes over what a fellow member knows, so that the knowledge outlasts the initial members.
-    fn learn(&mut self, theirs: Option<&Succession>) -> Verdict {
-        let Some(theirs) = theirs else { return Verdict::Continue };
-        let mut merged = self.succession.clone().unwrap_or_else(|| theirs.clone());
-        merged.merge(theirs);
-        if self.succession.as_ref() == Some(&merged) {
-            return Verdict::Continue;
-        }
-        self.succession = Some(merged.clone());
-        Verdict::Remember(merged)
-    }
-
-    /// The three rules of the module's comment. `other` belongs to another cluster.
-    fn is_replaced_by(
-        &self,
-        standing: Standing<'_>,
-        other: &Announcement,
-        dialed: Option<&str>,
-    ) -> bool {
-        let Some(theirs) = other.succession.as_ref().filter(|_| other.has_leader) else {
-            return false;
-        };
-        // The new cluster expects this node, which has nothing to lose by joining it.
-        if !standing.has_data && other.members.contains(&self.local.address) {
-            return false;
-        }
-        let is_source = theirs.is_copy_of(standing.configuration.cluster_incarnation);
-        // Wiped members can bootstrap a cluster without any address of the new one. The source is
-        // exempt from this rule: if it has given up those addresses, it is no longer in the way.
-        let has_taken_former_place = !is_source && standing.uses_any(&theirs.former_addresses);
-        let is_at_members_address =
-            dialed.is_some_and(|dialed| standing.uses_any(&[dialed.to_owned()]));
-        let competes =
-            standing.uses_any(&theirs.addresses) || is_at_members_address || has_taken_former_place;
-        competes && (is_source || self.is_older_relative(standing, other, theirs))
-    }
-
-    fn is_older_relative(
-        &self,
-        standing: Standing<'_>,
-        other: &Announcement,
-        theirs: &Succession,
-    ) -> bool {
-        let cluster = self.local.cluster;
-        let incarnation = standing.configuration.cluster_incarnation;
-        let is_ancestor = theirs.descends_from(incarnation);
-        let is_related =
-            cluster.has_same_addresses(other.cluster) || theirs.has_predecessor_like(cluster);
-        match &self.succession {
-            // A cluster is younger than its source, whatever the clocks have said.
-            Some(own) if own.is_copy_of(other.incarnation) => false,
-            Some(own) => {
-                let is_earlier = (own.restored_at, cluster, incarnation)
-                    < (theirs.restored_at, other.cluster, other.incarnation);
-                is_earlier && (is_related || own.shares_ancestor_with(theirs))
-            }
-            None if self.local.is_bootstrapped => is_ancestor || is_related,
-            // This node may have just joined a later restore, and not have its succession yet.
-            None => {
-                is_ancestor || (cluster != other.cluster && theirs.predecessors.contains(&cluster))
-            }
         }
     }
 }

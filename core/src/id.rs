@@ -61,7 +61,7 @@ impl StartId {
 }
 
 /// Identifies a running node process, as announced in the peer handshake.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
@@ -70,8 +70,10 @@ pub struct Process {
 }
 
 impl Process {
-    /// The reason reported when a data directory [is a stale copy](Process::is_stale_copy_of).
-    pub const OLDER_COPY: &str = "it is a stale copy of a directory that has been used since";
+    /// What a node adds to its start count when it learns that its directory
+    /// [is a stale copy](Process::is_stale_copy_of). It is unconfirmed by then, and repeats this
+    /// until its peers accept it.
+    pub const STALE_STARTS: u32 = 1_000;
 
     /// Whether this process runs on a copy of the data directory made before `last` started. That
     /// is the case if it is a different process and its start count is not higher. Such a directory

@@ -84,10 +84,12 @@
 //! 12. Execute the [`storage`](replica::storage::StorageTask) tasks, and
 //!     [report](replica::storage::StorageInput) each checkpoint and the space on the disk. Act on
 //!     [`needs_resync`](replica::Replica::needs_resync).
+//! 13. Step `Input::Recalled` at startup, and store each [`Effects::recall`](replica::Effects).
+//!     Without that, a node cannot tell that a majority has lost committed entries.
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
-//! `send` into frames, and frames into inputs. A driver whose cluster can be restored also runs a
-//! [`Fence`](fencing::Fence), which stops the members of the cluster that was replaced.
+//! `send` into frames, and frames into inputs. It asks [`startup::decide`] how a node starts, and
+//! runs a [`Fence`](fencing::Fence) to learn when that decision changes.
 //!
 //! The core, not the driver, ensures that no message promises more than is on disk. A message is
 //! released only after its term and the vote cast in that term are durable, and an acknowledgement
@@ -114,6 +116,7 @@ pub mod id;
 pub mod link;
 pub mod replica;
 pub mod request;
+pub mod startup;
 pub mod store;
 pub mod telemetry;
 pub mod text;

@@ -26,7 +26,8 @@
 //!
 //! Raft is unsafe if two processes act as one node, or if a node runs on an old copy of its data
 //! directory. A second process is therefore refused while the first one responds, and one that has
-//! been started no more often than its predecessor is told that its directory is stale.
+//! been started no more often than its predecessor is told that its directory is stale. The driver
+//! stores each [linked](Output::Linked) process, and [recalls](Links::recall) it after a restart.
 //!
 //! # Non-members
 //!
@@ -50,7 +51,7 @@ mod window;
 
 use crate::config::Timing;
 use crate::error::{ConfChangeError, Error};
-use crate::id::{ClusterId, NodeId, Term};
+use crate::id::{ClusterId, NodeId, Process, Term};
 use crate::raft::{Configuration, Raft};
 use crate::replica::{Envelope, Input, PeerBody};
 use crate::store::capacity::write_bytes_max;
@@ -167,8 +168,8 @@ pub enum Output {
     Unlinked(NodeId, Failure),
     /// A peer has answered a ping after this time.
     RoundTrip(NodeId, Duration),
-    /// A member has seen a later start of this node's data directory. The node must discard its
-    /// data, and start over as a new incarnation. A node that knows no members yet believes any
+    /// A member has seen a later start of this node's data directory. The node must start again,
+    /// unconfirmed and with a higher start count. A node that knows no members yet believes any
     /// peer, just as it follows any leader.
     StaleDirectory,
 }
@@ -214,6 +215,15 @@ impl Links {
         Self { local, peers: BTreeMap::new(), role: (Term(0), false), trial: Trial::default() }
     }
 
+    /// Tells the links of the process of `node` that had the latest link before this one started.
+    pub fn recall(&mut self, node: NodeId, process: Process) {
+        if node != self.local.identity.node && self.peers.len() < PEERS_MAX {
+            let peer =
+                self.peers.entry(node).or_insert_with(|| Peer::new(node, self.local.settings));
+            peer.recalled = Some(process);
+        }
+    }
+
     /// Announces another capacity in the hellos from now on, and accepts the messages that it
     /// allows on new connections.
     pub fn set_capacity(&mut self, bytes: u64) {
@@ -242,7 +252,7 @@ impl Links {
     }
 
     /// Queues the messages of the node whose consensus state is `raft`. Those for a peer without a
-    /// link are dropped. Call it with all effects of the replica, even without messages.
+    /// link, or with a build that cannot decode them, are dropped. Call it with all effects of the replica, even without messages.
     ///
     /// A change of term or leadership cancels the entries and writes that are still queued. Their
     /// recipient would ignore them, or would keep following a leader that has stepped down.
@@ -254,6 +264,9 @@ impl Links {
         }
         for Envelope { to, body, .. } in envelopes {
             let Some(peer) = self.peers.get_mut(&to) else { continue };
+            if peer.process().is_some_and(|other| other.cluster_version_max < body.version()) {
+                continue;
+            }
             match (peer.channel(), body) {
                 (Some(channel), body) => channel.push(now, body),
                 // The next link would continue that write.

@@ -13,6 +13,7 @@
 mod apply;
 mod disk;
 mod duties;
+mod histories;
 mod memory;
 mod requests;
 mod responses;
@@ -43,6 +44,7 @@ mod state_check;
 pub mod storage;
 mod ticks;
 mod version;
+mod witness;
 mod writes;
 
 #[cfg(test)]
@@ -51,11 +53,13 @@ mod tests;
 pub use authentication::LoginSetup;
 pub use availability::Availability;
 pub use fetches::{Fetch, Fetched, LogRead};
+pub use histories::Recall;
 pub use jobs::{Job, JobKind, JobResult};
 pub use message::{Envelope, PeerBody};
 pub use quota::QuotaMessage;
 pub use speed_check::SpeedMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
+pub use witness::{Leadership, Testimony};
 
 use crate::api::{Caller, WatchRequest, WatchResponse, Write};
 use crate::config::Config;
@@ -86,6 +90,7 @@ use crate::replica::state_check::StateChecks;
 use crate::replica::storage::{CloneHolder, Storage, StorageInput, StorageTask};
 use crate::replica::ticks::Ticks;
 use crate::replica::version::Versions;
+use crate::replica::witness::Witness;
 use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
 use crate::store::watch::Watchers;
@@ -200,6 +205,11 @@ pub enum Input {
     Login(LoginSetup),
     /// A report about the disk, or the result of a task from [`Effects::storage`].
     Storage(StorageInput),
+    /// The last [`Effects::recall`] that this incarnation has stored, or else the default. The
+    /// driver reports it at startup, on all nodes or on none.
+    Recalled(Box<Recall>),
+    /// An operator has confirmed this node; see [`Hint::Confirm`].
+    Confirm,
 }
 
 impl From<StorageInput> for Input {
@@ -235,6 +245,8 @@ pub struct Effects {
     pub storage: Vec<StorageTask>,
     /// Work on the disk for followers and archivers that lag behind.
     pub fetches: Vec<Fetch>,
+    /// What to store for [`Input::Recalled`]. Nothing waits for that, and a crash may lose it.
+    pub recall: Option<Box<Recall>>,
     /// Events for logs, traces and visualization.
     pub events: Vec<Event>,
     /// Large values to free. That can be slow, so a driver with threads does it in the background.
@@ -268,6 +280,8 @@ pub struct Replica {
     maintenance: Maintenance,
     versions: Versions,
     state_checks: StateChecks,
+    /// Set once the driver has [recalled](Input::Recalled) the history.
+    witness: Option<Witness>,
     quotas: Quotas,
     publisher: Publisher,
     garbage: Garbage,
@@ -321,6 +335,7 @@ impl Replica {
             maintenance: Maintenance::default(),
             versions: Versions::default(),
             state_checks: StateChecks::default(),
+            witness: None,
             quotas: Quotas::default(),
             publisher: Publisher::default(),
             garbage: Garbage::default(),
@@ -347,6 +362,7 @@ impl Replica {
             Input::PeerGone(node) => self.hint(Hint::PeerGone(node)),
             Input::PeerLinked(node) => {
                 self.hint(Hint::PeerLinked(node));
+                self.testify_on_link(node);
                 self.storage.repairs.on_linked(node);
                 // Their withdrawals may have been lost with the old link, or with the old process.
                 for origin in self.writes.take_forwards(node) {
@@ -403,6 +419,8 @@ impl Replica {
             Input::Profile(profile) => self.publisher.set(profile),
             Input::Login(setup) => self.authentication.set(setup),
             Input::Storage(input) => self.on_storage_input(input),
+            Input::Recalled(recall) => self.on_recalled(&recall),
+            Input::Confirm => self.hint(Hint::Confirm),
         }
     }
 
@@ -486,6 +504,7 @@ impl Replica {
         self.maintain();
         self.serve_writes();
         self.check_state(StateChecks::poll);
+        self.release_last_chunks();
 
         // 5. Take Raft's output once, so that all proposals share one write and one message.
         self.take_output();
@@ -533,7 +552,8 @@ impl Replica {
         // Raft must accept a leader that it does not know yet. No other non-member has a say here.
         let is_known = self.state.raft.configuration().members.contains_key(&from)
             || self.state.raft.leader() == Some(from);
-        if to != self.state.config.id || !(is_known || matches!(body, PeerBody::Raft(_))) {
+        let may_be_leader = matches!(body, PeerBody::Raft(_) | PeerBody::Testimony(_));
+        if to != self.state.config.id || !(is_known || may_be_leader) {
             return;
         }
         match body {
@@ -543,9 +563,12 @@ impl Replica {
                 {
                     return self.send(from, PeerBody::Quota(refusal));
                 }
-                self.tracker.on_message(self.state.now, &message);
-                self.on_raft_message(raft::Envelope { from, incarnation, to, message });
+                if self.has_common_history(from, &message) {
+                    self.tracker.on_message(self.state.now, &message);
+                    self.on_raft_message(raft::Envelope { from, incarnation, to, message });
+                }
             }
+            PeerBody::Testimony(testimony) => self.on_testimony(from, &testimony),
             PeerBody::Forward { ticket, term, .. } if term != self.state.raft.term() => {
                 let response = Err(Error::NotLeader { hint: self.state.raft.leader() });
                 self.send(from, PeerBody::Forwarded { ticket, response });
@@ -587,6 +610,7 @@ impl Replica {
 
     /// Converts Raft's output into effects.
     fn take_output(&mut self) {
+        self.follow_history();
         let new = self.state.raft.output().and_then(|output| self.on_output(output));
         self.effects.write = self.storage.next_write(&self.state, new);
         let is_held = self.storage.holds_writes();

@@ -1,10 +1,12 @@
 //! The client API: requests and responses.
 
+mod cluster_identity;
 mod excerpt;
 mod shorthand;
 mod size;
 mod waits;
 
+pub use cluster_identity::{ClusterIdentity, wrong_cluster_message};
 pub use excerpt::{EntryContent, EntrySummary, FollowerProgress, LogExcerpt};
 pub use size::ReplySize;
 pub use waits::{Stall, Wait, Waits};
@@ -211,7 +213,7 @@ pub struct Status {
     pub not_ready: Vec<NotReady>,
     /// How its store compares with those of the other members.
     pub state_check: StateCheckStatus,
-    /// The alarms that an administrator has raised.
+    /// The alarms that an administrator or a leader has raised.
     #[serde(default)]
     pub alarms: Vec<Alarm>,
     /// The latest backups that clients have reported.
@@ -233,6 +235,15 @@ pub struct Status {
     /// node can log nothing more.
     #[serde(default)]
     pub full_disk: Option<FullDisk>,
+}
+
+impl Status {
+    /// The nodes that are known here to have committed writes which the majority lacks.
+    pub fn nodes_with_lost_writes(&self) -> impl Iterator<Item = NodeId> {
+        let own = self.not_ready.contains(&NotReady::LostWrites).then_some(self.node);
+        let alarms = self.alarms.iter().filter(|alarm| !alarm.stops_writes());
+        alarms.map(|alarm| alarm.node).filter(move |node| Some(*node) != own).chain(own)
+    }
 }
 
 /// Which of a node's disks is full.

@@ -136,7 +136,10 @@ impl SentMessage {
             | PeerBody::RequestTick
             | PeerBody::Profile(_)
             | PeerBody::Quota(_) => MessageKind::Forwarded,
-            PeerBody::StateCheck(_) | PeerBody::Repair(_) | PeerBody::Speed(_) => return None,
+            PeerBody::StateCheck(_)
+            | PeerBody::Repair(_)
+            | PeerBody::Speed(_)
+            | PeerBody::Testimony(_) => return None,
         };
         Some(Self { to: envelope.to, kind })
     }

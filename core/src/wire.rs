@@ -20,10 +20,11 @@ use crate::archive::{Lineage, Point};
 use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
-use crate::fencing::Announcement;
+use crate::fencing::{Announcement, Intent};
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
 use crate::raft::Member;
 use crate::request::{Request, Response};
+use crate::store::restore::Bump;
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::node_history::{Cursor, NodeHistory};
 use crate::telemetry::{ClientUsage, StatusReport};
@@ -36,7 +37,7 @@ use std::fmt;
 /// All later versions must keep the encoding of [`Hello`], [`Welcome`] and
 /// [`Error::VersionMismatch`], and send those frames as [`HANDSHAKE_VERSION`], so that any two
 /// builds can [`negotiate`].
-pub const VERSION: u8 = 7;
+pub const VERSION: u8 = 8;
 
 /// The lowest protocol version that this build speaks.
 pub const VERSION_MIN: u8 = 7;
@@ -203,8 +204,10 @@ pub struct RestorePlan {
     pub cluster: ClusterId,
     /// Its members, with unknown incarnations.
     pub members: Vec<Member>,
-    /// What to add to the revision.
-    pub bump: u64,
+    /// How to raise the revision.
+    pub bump: Bump,
+    /// Whether the new cluster replaces the source.
+    pub intent: Intent,
     /// The cluster that the backup was made from, or 0 if that is not known.
     pub source: ClusterId,
     /// The addresses of that cluster's members at the time.
@@ -353,6 +356,7 @@ impl Frame {
     pub fn version(&self) -> u8 {
         match self {
             Self::Hello(_) | Self::Welcome(_) | Self::Goodbye(_) => HANDSHAKE_VERSION,
+            Self::Announce(_) | Self::Restore(_) => 8,
             _ => VERSION_MIN,
         }
     }

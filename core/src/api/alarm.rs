@@ -1,7 +1,7 @@
-//! Alarms that an administrator raises to stop writes, as in etcd.
+//! Alarms, which an administrator raises to stop writes, as in etcd.
 //!
 //! They are replicated, and last until they are disarmed. A full store and a diverged node need no
-//! alarm to protect the data, so the cluster never raises one by itself.
+//! alarm to protect the data, so the cluster itself raises only [`AlarmKind::LostWrites`].
 
 use crate::error::AlarmKind;
 use crate::id::NodeId;
@@ -18,6 +18,13 @@ pub struct Alarm {
     pub kind: AlarmKind,
     /// The node that it is about, which need not be a member.
     pub node: NodeId,
+}
+
+impl Alarm {
+    /// Whether it stops any writes.
+    pub fn stops_writes(&self) -> bool {
+        self.kind != AlarmKind::LostWrites
+    }
 }
 
 impl fmt::Display for Alarm {

@@ -284,6 +284,7 @@ impl Write {
     /// writes of version 1. A variant that a later release adds must name that release's version.
     pub fn version(&self) -> u32 {
         match self {
+            Self::Raise(alarm) | Self::Disarm(alarm) if !alarm.stops_writes() => 4,
             Self::Txn(_)
             | Self::Compact { .. }
             | Self::Grant { .. }

@@ -12,6 +12,9 @@ pub enum AlarmKind {
     Corrupt,
     /// Stops transactions with a put in any branch, and the granting of leases.
     NoSpace,
+    /// Stops nothing. A leader raises it for a node that has committed writes which the majority
+    /// lacks.
+    LostWrites,
 }
 
 impl fmt::Display for AlarmKind {
@@ -19,6 +22,7 @@ impl fmt::Display for AlarmKind {
         f.write_str(match self {
             Self::Corrupt => "CORRUPT",
             Self::NoSpace => "NOSPACE",
+            Self::LostWrites => "LOST_WRITES",
         })
     }
 }

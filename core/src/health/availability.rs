@@ -13,6 +13,11 @@ pub(super) fn quorum(state: &ClusterState) -> Finding {
     if working.spare().is_none() && state.are_losses_certain {
         return no_quorum(state, working);
     }
+    if state.leader.is_none()
+        && let Some(advice) = recovery::confirmation_advice(state)
+    {
+        return Level::Critical.because("No leader", "writes wait for an election", &advice);
+    }
     match state.leader {
         None if state.is_stuck => Level::Critical.because(
             "No leader: elections are failing",

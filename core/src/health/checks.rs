@@ -1,7 +1,7 @@
 //! The checks of the nodes' disks, connections, settings and data.
 
 use super::state::{ClusterState, Fault};
-use super::{Finding, Level, list_nodes, worst};
+use super::{Finding, Level, list_nodes, recovery, worst};
 use crate::api::{BackupRecord, Backups};
 use crate::error::Limit;
 use crate::id::{Index, NodeId};
@@ -270,7 +270,7 @@ fn versions(state: &ClusterState) -> Finding {
 /// The store's size against its nearest limit, and any alarm that stops writes before that is
 /// reached.
 fn quota(state: &ClusterState) -> Finding {
-    if let Some(alarm) = state.reference.alarms.first() {
+    if let Some(alarm) = state.reference.alarms.iter().find(|alarm| alarm.stops_writes()) {
         let advice = "once its cause is gone, run raft-cli alarm disarm";
         let found = format!("alarm {alarm} stops writes");
         return Level::Critical.because("Alarm: writes are stopped", found, advice);
@@ -441,6 +441,9 @@ fn ports(state: &ClusterState) -> Finding {
 
 /// The results of the nodes' state checks.
 fn divergence(state: &ClusterState) -> Finding {
+    if let Some(finding) = recovery::lost_writes(state) {
+        return finding;
+    }
     let checks = state.statuses().map(|status| &status.state_check);
     let check = checks
         .filter(|check| !check.suspects.is_empty())
@@ -458,7 +461,7 @@ fn divergence(state: &ClusterState) -> Finding {
             Level::Fail.because(
                 &format!("Degraded: diverged state on {nodes}"),
                 format!("the state on {nodes} differs from the majority's"),
-                "see the log there, and replace the data directory",
+                "see the log there, keep a copy of its data directory, and empty the node",
             )
         };
     }

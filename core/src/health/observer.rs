@@ -374,7 +374,9 @@ fn own_fault(status: &Status, reference: &Status) -> Option<Fault> {
     match status.disk {
         DiskHealth::Full => Some(Fault::DiskFull),
         DiskHealth::Hung => Some(Fault::DiskHung),
-        _ if status.not_ready.contains(&NotReady::Diverged) => Some(Fault::Diverged),
+        _ if matches!(status.not_ready[..], [NotReady::Diverged | NotReady::LostWrites]) => {
+            Some(Fault::Diverged)
+        }
         _ if is_new_cluster => None,
         _ if differs && cluster(status) != Incarnation::UNKNOWN => Some(Fault::Foreign),
         _ => (is_wiped || differs).then_some(Fault::NoData),

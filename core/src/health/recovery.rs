@@ -1,9 +1,11 @@
-//! The findings around a recovery: a second cluster, and data that a restore or `init` would
-//! overlook.
+//! The findings around a recovery: a second cluster, lost writes, unconfirmed nodes, and data that
+//! a restore or `init` would overlook.
 
 use super::state::ClusterState;
 use super::{Finding, Level, list_nodes};
-use crate::fencing::ForeignNode;
+use crate::fencing::{ForeignNode, Relation};
+use crate::raft::NotReady;
+use std::collections::BTreeSet;
 
 /// The finding if a member has met a node of another cluster that competes for its addresses.
 pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
@@ -13,8 +15,43 @@ pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
     let rivals: Vec<&ForeignNode> = diagnostics.flat_map(|own| &own.foreign_nodes).collect();
     let can_write = rivals.iter().any(|rival| rival.has_leader);
     let level = if can_write { Level::Critical } else { Level::Fail };
-    let found = format!("another cluster shares this one's addresses, with {}", name(&rivals)?);
-    Some(competing(level, found))
+    let rival = rivals.iter().max_by_key(|rival| rival.last_write)?;
+    let found = format!(
+        "{} belongs to {}, which is at revision {}, and this one is at revision {}",
+        name(&rivals)?,
+        rival.relation.describe(),
+        rival.last_write.revision,
+        state.reference.store.revision
+    );
+    if rival.relation != Relation::RivalReplacement {
+        return Some(competing(level, found));
+    }
+    let advice = "neither stops by itself, so choose one: compare their last writes with raft-cli \
+                  history, keep the cluster whose writes you need, stop the nodes of the other, and \
+                  save its writes with raft-kv export; see \"Two clusters\" in docs/operations.md";
+    Some(level.because("Two clusters", found, advice))
+}
+
+/// The finding if a node has committed writes that the majority lacks.
+pub(super) fn lost_writes(state: &ClusterState) -> Option<Finding> {
+    let witnesses = state.statuses().flat_map(|status| status.nodes_with_lost_writes());
+    let nodes = list_nodes(BTreeSet::from_iter(witnesses).into_iter())?;
+    Some(Level::Critical.because(
+        "Alarm: writes were lost",
+        format!("the majority lacks acknowledged writes that are still on {nodes}"),
+        "keep that data directory, because it may have the only copy, and get the writes back as \
+         \"Lost writes\" in docs/operations.md describes",
+    ))
+}
+
+/// What to do if there is no leader, and that may be because of unconfirmed voters.
+pub(super) fn confirmation_advice(state: &ClusterState) -> Option<String> {
+    let unconfirmed = state.statuses().filter(|own| own.not_ready.contains(&NotReady::Unconfirmed));
+    let nodes = list_nodes(unconfirmed.map(|status| status.node))?;
+    Some(format!(
+        "the data on {nodes} may be an old copy, so an election needs all voters; start them, or, \
+         if one is gone for good, see \"A node is unconfirmed\" in docs/operations.md"
+    ))
 }
 
 /// The finding that there are two clusters, with the evidence in `found`.
@@ -40,8 +77,8 @@ pub(super) fn no_cluster(state: &ClusterState) -> Finding {
     let advice = format!(
         "if all nodes have lost their data, restore it with raft-cli restore {source} (without \
          TLS, stop each node and run raft-kv restore {source} --replace); otherwise add the node \
-         to its cluster with raft-cli member add, or create a new, empty cluster with raft-kv \
-         init{flag}"
+         to its cluster with raft-cli member add, or create a new, empty cluster with raft-cli \
+         init{flag} (without TLS, run raft-kv init{flag} for a majority of the initial members)"
     );
     match salvage_advice(state) {
         Some(salvage) => {

@@ -49,6 +49,7 @@ impl Lane {
             PeerBody::Subscribe
             | PeerBody::RequestTick
             | PeerBody::Speed(_)
+            | PeerBody::Testimony(_)
             | PeerBody::StateCheck(_)
             | PeerBody::Quota(_)
             | PeerBody::Profile(_) => Self::Urgent,

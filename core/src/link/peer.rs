@@ -1,7 +1,7 @@
 //! The connections with one peer: dialing, the handshake, and the replacement of the link.
 
 use crate::error::Error;
-use crate::id::{NodeId, Ticket};
+use crate::id::{NodeId, Process, Ticket};
 use crate::link::channel::Channel;
 use crate::link::{ConnectionId, Failure, Local, Output, Settings, violation};
 use crate::replica::Input;
@@ -21,6 +21,8 @@ pub(super) struct Peer {
     /// The process of the latest link.
     process: Option<PeerId>,
     link: Option<Link>,
+    /// The process of the latest link before this node's start.
+    pub(super) recalled: Option<Process>,
     /// Between two links, it holds only their incomplete bulk messages.
     channel: Box<Channel>,
     /// The handshakes in progress, by who has begun them.
@@ -59,6 +61,7 @@ impl Peer {
             address: None,
             process: None,
             link: None,
+            recalled: None,
             channel: Box::new(Channel::new(settings, Instant(0))),
             dialed: None,
             accepted: None,
@@ -123,11 +126,11 @@ impl Peer {
         Ok(())
     }
 
-    /// Also checks for a stale directory. That verdict makes the peer discard its data, so a
+    /// Also checks for a stale directory. That verdict makes the peer restart, so a
     /// handshake postpones it until a packet has shown that the hello was not corrupt.
     pub(super) fn check_process(&mut self, now: Instant, new: &PeerId) -> Result<(), Error> {
         self.check_vacancy(now, new)?;
-        let old = self.process.as_ref().map(PeerId::process).filter(|old| *old != new.process());
+        let old = self.process.as_ref().map(PeerId::process).or(self.recalled);
         if old.is_some_and(|old| new.process().is_stale_copy_of(old)) {
             return Err(Error::OlderCopy { node: self.id });
         }

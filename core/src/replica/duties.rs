@@ -1,7 +1,7 @@
 //! Executes what the parts decide when no client has asked for anything.
 
 use crate::id::NodeId;
-use crate::raft::Hint;
+use crate::raft::{self, Hint};
 use crate::replica::jobs::Job;
 use crate::replica::speed_check::{Decision, SpeedMessage};
 use crate::replica::state::State;
@@ -112,6 +112,7 @@ impl Replica {
             self.send_to_leader(PeerBody::RequestTick);
         }
         self.report_limits();
+        self.raise_alarm();
         match self.publisher.poll(&self.state) {
             Some(profile) if self.state.is_leader() => {
                 let node = self.state.config.id;
@@ -126,6 +127,13 @@ impl Replica {
             if let Ok(id) = self.propose_own(write) {
                 self.maintenance.on_proposed(task, id);
             }
+        }
+    }
+
+    /// Completes the transfers of the snapshots for which another member has vouched by now.
+    pub(super) fn release_last_chunks(&mut self) {
+        for (request, data) in self.state_checks.take_releasable(&self.state) {
+            self.state.raft.step(self.state.now, raft::Input::Chunk { request, data, done: true });
         }
     }
 

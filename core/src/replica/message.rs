@@ -6,9 +6,9 @@ use crate::collections::bounded;
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{Incarnation, NodeId, Term, Ticket};
-use crate::raft::{Message, Profile};
+use crate::raft::{Body, Message, Profile, VoteRejection};
 use crate::replica::storage::RepairMessage;
-use crate::replica::{QuotaMessage, SpeedMessage, StateCheckMessage};
+use crate::replica::{QuotaMessage, SpeedMessage, StateCheckMessage, Testimony};
 use crate::request::{Applied, Request};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -18,6 +18,9 @@ pub(super) const INQUIRY_LEN_MAX: usize = 16_384;
 /// The most bytes of a message that are not in commands, chunks or names. A full AppendEntries has
 /// less than a fifth of that.
 const STRUCTURE_BYTES_MAX: usize = 512 << 10;
+
+/// The cluster version of the first build that knows witnesses, copies and unconfirmed voters.
+pub(super) const TESTIMONY_VERSION: u32 = 4;
 
 /// The first byte of an encoded [`PeerBody::Forward`].
 const FORWARD_TAG: u8 = 1;
@@ -91,9 +94,24 @@ pub enum PeerBody {
     RequestTick,
     /// A node that waits for its storage asks how fast another one is, or the answer.
     Speed(SpeedMessage),
+    /// What the sender knows about the committed history.
+    Testimony(Box<Testimony>),
 }
 
 impl PeerBody {
+    /// The cluster version that the recipient's build must support in order to decode this.
+    pub(crate) fn version(&self) -> u32 {
+        match self {
+            Self::Testimony(_)
+            | Self::StateCheck(StateCheckMessage::HashOfCopy { .. })
+            | Self::Raft(Message {
+                body: Body::RequestVoteReply { rejection: Some(VoteRejection::Unconfirmed), .. },
+                ..
+            }) => TESTIMONY_VERSION,
+            _ => 0,
+        }
+    }
+
     /// Decodes a message that has arrived in pieces. However large it is, the result takes at most
     /// a few tens of megabytes more than `bytes`.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {

@@ -146,7 +146,13 @@ impl Replica {
             Fetched::Entries(LogRead { follower: None, range }, entries) => {
                 return self.serve_page(range, entries);
             }
-            Fetched::Chunk { request, data, done } => raft::Input::Chunk { request, data, done },
+            Fetched::Chunk { request, data, done } => {
+                self.state_checks.on_sending(&self.state, request.last.index);
+                if done && !self.state_checks.may_send(&self.state, request.last.index) {
+                    return self.state_checks.hold(request, data);
+                }
+                raft::Input::Chunk { request, data, done }
+            }
             Fetched::SpoolLost(last) => {
                 self.effects.fetches.extend(self.spools.remove(last));
                 raft::Input::SnapshotGone(last)
@@ -207,7 +213,7 @@ impl Replica {
         (self.state.applied, self.state.applying) = (self.state.raft.snapshot_last(), None);
         self.storage.on_store_replaced();
         self.limit_unapplied();
-        self.state_checks.on_store_replaced(self.state.config.id);
+        self.state_checks.on_store_replaced(&self.state);
         if !injected(Bug::KeepsOldState) {
             let old = self.state.store.take_data();
             self.drop_store(old);

@@ -48,9 +48,9 @@ impl State {
     /// See [`Replica::has_complete_state`](super::Replica::has_complete_state).
     pub(super) fn has_complete_state(&self) -> bool {
         !self.raft.inspect().is_loading()
-            && !self.raft.inspect().is_superseded()
             && !self.raft.inspect().is_diverged()
             && self.applied.index >= self.restored_commit
+            && !self.store.awaits_first_revision()
             && self.raft.inspect().is_admitted_by(self.applied.index)
     }
 

@@ -11,10 +11,17 @@
 //!
 //! A check writes nothing to the log, so it also works on an idle cluster and on full disks. A
 //! member that misses a message takes part in the next check.
+//!
+//! A snapshot would pass a wrong state on, and two wrong members outvote a right one. So a leader
+//! holds the last chunk of a snapshot back until another member has had its hash. If the cluster
+//! has no quorum without the receiver, nobody may be there to compare, and the chunk goes out unless
+//! a difference is known. A store from a snapshot therefore counts as a *copy* of its sender's, and
+//! its hash stops nobody, until a third member has had the same.
 
 use crate::api::BackupRecord;
+use crate::bytes::Bytes;
 use crate::id::{Incarnation, Index, NodeId, Revision};
-use crate::raft::{Event, NotReady};
+use crate::raft::{ChunkRequest, Event, Mode, NotReady};
 use crate::replica::jobs::Job;
 use crate::replica::state::State;
 use crate::request::{StateCheckResult, StateCheckStatus};
@@ -56,6 +63,13 @@ pub enum StateCheckMessage {
         /// The CRC-32 of the member's state.
         hash: u32,
     },
+    /// As [`StateCheckMessage::Hash`], from a member whose store is a copy of another's.
+    HashOfCopy {
+        /// The check.
+        check: StateCheckId,
+        /// The CRC-32 of the member's state.
+        hash: u32,
+    },
 }
 
 /// What a node must do for a state check.
@@ -77,6 +91,8 @@ struct Report {
     incarnation: Incarnation,
     check: StateCheckId,
     hash: u32,
+    /// Whether its store is a copy of another member's.
+    is_copy: bool,
     /// Whether the member differed from this node when the two were last compared.
     differs: bool,
 }
@@ -105,6 +121,16 @@ pub(super) struct StateChecks {
     /// The revision that an archiver has last reported, and the store's when the last check began.
     archived_revision: Revision,
     checked_revision: Revision,
+    /// The leader whose snapshot this store is from, until a third member has had the same hash.
+    copied_from: Option<NodeId>,
+    /// Whether `copied_from` has changed since it was last taken to be stored.
+    is_changed: bool,
+    /// The last entry at which a member that is no copy has had this node's hash.
+    vouched_index: Index,
+    /// The last entry of the latest snapshot that this node has begun to send.
+    sent_index: Index,
+    /// The last chunk of each follower's snapshot, while it is held back.
+    held: BTreeMap<NodeId, (ChunkRequest, Bytes)>,
 }
 
 impl StateChecks {
@@ -121,9 +147,81 @@ impl StateChecks {
     }
 
     /// Forgets what is known about a store that a leader's snapshot has replaced.
-    pub(super) fn on_store_replaced(&mut self, own: NodeId) {
-        self.reports.remove(&own);
-        self.result = StateCheckResult::Unverified;
+    pub(super) fn on_store_replaced(&mut self, state: &State) {
+        self.reports.remove(&state.config.id);
+        (self.result, self.vouched_index) = (StateCheckResult::Unverified, Index(0));
+        (self.copied_from, self.is_changed) = (state.remote_leader(), true);
+    }
+
+    pub(super) fn copied_from(&self) -> Option<NodeId> {
+        self.copied_from
+    }
+
+    pub(super) fn recall(&mut self, copied_from: Option<NodeId>) {
+        self.copied_from = copied_from;
+    }
+
+    /// Whether [`StateChecks::copied_from`] has changed since the last call.
+    pub(super) fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.is_changed)
+    }
+
+    /// Has the state compared while the snapshot that ends at `last` is on its way.
+    pub(super) fn on_sending(&mut self, state: &State, last: Index) {
+        if last > self.sent_index {
+            (self.sent_index, self.poll_at) = (last, state.now);
+        }
+    }
+
+    /// Whether a follower may get all of the snapshot that ends at `last`.
+    pub(super) fn may_send(&self, state: &State, last: Index) -> bool {
+        let is_checking =
+            state.config.timing.state_check_interval.is_some() && state.cluster_version() > 0;
+        if !is_checking {
+            return true;
+        } else if self.result == StateCheckResult::NoMajority && self.is_alone(state) {
+            return false;
+        }
+        let raft = state.raft.inspect();
+        let replicating = raft.followers().filter(|(node, progress)| {
+            raft.is_up(**node) && progress.mode == Mode::Replicate && !progress.is_full
+        });
+        let replicating = Vec::from_iter(replicating.map(|(node, _)| *node));
+        let helps = |node: NodeId| node == state.config.id || replicating.contains(&node);
+        let can_vouch = |node: &NodeId| {
+            let is_copy = self.reports.get(node).is_some_and(|report| report.is_copy);
+            !is_copy && state.raft.configuration().is_voter(*node)
+        };
+        last <= self.vouched_index
+            || !state.raft.configuration().has_quorum(helps)
+            || !replicating.iter().any(can_vouch)
+    }
+
+    /// Whether a member differs from this node, and none has vouched for it.
+    fn is_alone(&self, state: &State) -> bool {
+        let others = self.reports.iter().filter(|(node, report)| {
+            **node != state.config.id && is_admitted(state, **node, report.incarnation)
+        });
+        let agrees = |report: &Report| !report.differs && !report.is_copy;
+        others.clone().any(|(_, report)| report.differs) && !others.map(|(_, it)| it).any(agrees)
+    }
+
+    pub(super) fn hold(&mut self, request: ChunkRequest, data: Bytes) {
+        self.held.insert(request.to, (request, data));
+    }
+
+    /// Takes the held chunks that may be sent by now. Raft ignores those that it no longer needs.
+    pub(super) fn take_releasable(&mut self, state: &State) -> Vec<(ChunkRequest, Bytes)> {
+        if self.held.is_empty() {
+            return Vec::new();
+        }
+        let mut held = std::mem::take(&mut self.held);
+        let is_free = |_: &NodeId, (request, _): &mut (ChunkRequest, Bytes)| {
+            !state.is_leader() || self.may_send(state, request.last.index)
+        };
+        let released = held.extract_if(.., is_free).map(|(_, chunk)| chunk).collect();
+        self.held = held;
+        released
     }
 
     /// Starts or requests a check if one is due. Heartbeats wake a node often enough that this
@@ -137,7 +235,9 @@ impl StateChecks {
         if state.raft.inspect().not_ready(state.applied.index).contains(&NotReady::CatchingUp) {
             return;
         }
-        let is_wanted = self.result != StateCheckResult::Verified;
+        let awaits_vouching =
+            state.raft.inspect().sent_snapshots().any(|last| last.index > self.vouched_index);
+        let is_wanted = self.result != StateCheckResult::Verified || awaits_vouching;
         let hash_time = state.store.hash_time();
         let spacing = if is_wanted || self.is_requested {
             hash_time * REQUESTED_SPACING
@@ -181,8 +281,11 @@ impl StateChecks {
         match message {
             StateCheckMessage::Request => self.is_requested = true,
             StateCheckMessage::Start(check) => self.start(state, check, actions),
-            StateCheckMessage::Hash { check, hash } => {
-                self.compare(state, (from, incarnation), check, hash, actions);
+            StateCheckMessage::Hash { check, hash }
+            | StateCheckMessage::HashOfCopy { check, hash } => {
+                let is_copy = matches!(message, StateCheckMessage::HashOfCopy { .. });
+                let report = Report { incarnation, check, hash, is_copy, differs: false };
+                self.compare(state, from, report, actions);
             }
         }
     }
@@ -209,21 +312,22 @@ impl StateChecks {
 
     pub(super) fn on_hashed(&mut self, state: &State, hash: u32, actions: &mut Vec<Action>) {
         let Some(check) = self.hashing.take() else { return };
-        actions.push(Action::Broadcast(StateCheckMessage::Hash { check, hash }));
+        let is_copy = self.copied_from.is_some();
+        actions.push(Action::Broadcast(if is_copy {
+            StateCheckMessage::HashOfCopy { check, hash }
+        } else {
+            StateCheckMessage::Hash { check, hash }
+        }));
         if !state.raft.inspect().is_diverged() {
-            self.compare(state, (state.config.id, state.config.incarnation), check, hash, actions);
+            let incarnation = state.config.incarnation;
+            let report = Report { incarnation, check, hash, is_copy, differs: false };
+            self.compare(state, state.config.id, report, actions);
         }
     }
 
     /// Records a member's hash, and compares this node's with all others of the same check.
-    fn compare(
-        &mut self,
-        state: &State,
-        (node, incarnation): (NodeId, Incarnation),
-        check: StateCheckId,
-        hash: u32,
-        actions: &mut Vec<Action>,
-    ) {
+    fn compare(&mut self, state: &State, node: NodeId, new: Report, actions: &mut Vec<Action>) {
+        let Report { incarnation, check, .. } = new;
         let index = check.index;
         let id = state.config.id;
         let configuration = state.raft.configuration();
@@ -233,7 +337,7 @@ impl StateChecks {
             return;
         }
         let differs = reports.get(&node).is_some_and(|report| report.differs);
-        reports.insert(node, Report { incarnation, check, hash, differs });
+        reports.insert(node, Report { differs, ..new });
         let Some(own) = reports.get(&id).copied().filter(|own| own.check == check) else { return };
         for (node, report) in reports.iter_mut().filter(|(_, report)| report.check == check) {
             let differed = std::mem::replace(&mut report.differs, report.hash != own.hash);
@@ -241,13 +345,26 @@ impl StateChecks {
                 actions.push(Action::Report(Event::StateDiffers { node: *node, index }));
             }
         }
-        let hash_of = |node| {
-            reports.get(&node).filter(|report| report.check == check).map(|report| report.hash)
+        let vouches = |node: &NodeId, report: &Report| {
+            *node != id && (report.check, report.hash, report.is_copy) == (check, own.hash, false)
         };
-        let hashes = || reports.keys().filter_map(|node| hash_of(*node));
-        let agreed =
-            hashes().find(|hash| configuration.has_quorum(|node| hash_of(node) == Some(*hash)));
+        let vouchers = reports.iter().filter(|(node, report)| vouches(node, report));
+        let vouchers = Vec::from_iter(vouchers.map(|(node, _)| *node));
+        if !vouchers.is_empty() {
+            self.vouched_index = self.vouched_index.max(index);
+        }
+        if self.copied_from.take_if(|source| vouchers.iter().any(|node| node != source)).is_some() {
+            self.is_changed = true;
+            reports.insert(id, Report { is_copy: false, ..own });
+            actions.push(Action::Broadcast(StateCheckMessage::Hash { check, hash: own.hash }));
+        }
+        let report_of = |node| reports.get(&node).filter(|report| report.check == check);
+        let hashes = || reports.keys().filter_map(|node| Some(report_of(*node)?.hash));
         let is_unanimous = hashes().all(|hash| hash == own.hash);
+        let has = |node, hash: u32| {
+            report_of(node).is_some_and(|it| it.hash == hash && (is_unanimous || !it.is_copy))
+        };
+        let agreed = hashes().find(|hash| configuration.has_quorum(|node| has(node, *hash)));
         match agreed {
             Some(hash) if hash == own.hash => {
                 (self.result, self.verified_index) = (StateCheckResult::Verified, index);

@@ -46,6 +46,11 @@ impl Versions {
         self.reported.insert(node, version);
     }
 
+    /// Whether this node and `peer` are both known to support `version`.
+    pub(super) fn is_shared(&self, peer: NodeId, version: u32) -> bool {
+        self.own >= version && self.reported.get(&peer).is_some_and(|theirs| *theirs >= version)
+    }
+
     pub(super) fn is_outdated(&self, state: &State) -> bool {
         state.cluster_version() > self.own
     }

@@ -22,7 +22,12 @@ impl Store {
             _ => false,
         };
         // The first alarm is of the strictest kind.
-        let kind = self.alarms.first().map(|alarm| alarm.kind).filter(stops);
+        let kind = self
+            .alarms
+            .first()
+            .filter(|alarm| alarm.stops_writes())
+            .map(|alarm| alarm.kind)
+            .filter(stops);
         kind.map_or(Ok(()), |kind| Err(Failure::Alarm(kind)))
     }
 

@@ -235,7 +235,7 @@ impl Alarm {
             Self::DiskHung => status.disk == DiskHealth::Hung,
             Self::Quota => status.store.is_full(),
             Self::Diverged => status.not_ready.contains(&NotReady::Diverged),
-            Self::Manual => !status.alarms.is_empty(),
+            Self::Manual => status.alarms.iter().any(|alarm| alarm.stops_writes()),
             Self::Slow => status.not_ready.contains(&NotReady::Slow),
         }
     }
