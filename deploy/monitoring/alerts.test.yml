@@ -158,6 +158,42 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: raft_kv_lost_writes{job="raft-kv", instance="db1"}
+        values: 0 0 1x18
+      - series: raft_kv_lost_writes{job="raft-kv", instance="db2"}
+        values: 0 0 2x18
+      - series: raft_kv_lost_writes{job="raft-kv", instance="db3"}
+        values: 0x20
+    alert_rule_test:
+      - {alertname: RaftKvLostWrites, eval_time: 1m, exp_alerts: []}
+      - alertname: RaftKvLostWrites
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raft-kv}
+            exp_annotations:
+              summary: A node of raft-kv holds committed writes that the majority lacks
+              description: >-
+                Keep the data directory of that node, which raft-cli doctor names. See
+                docs/operations.md#lost-writes.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_unconfirmed{job="raft-kv", instance="db1"}
+        values: 1x20
+      - series: raft_kv_unconfirmed{job="raft-kv", instance="db2"}
+        values: 1 1 0x18
+    alert_rule_test:
+      - {alertname: RaftKvUnconfirmed, eval_time: 4m, exp_alerts: []}
+      - alertname: RaftKvUnconfirmed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1}
+            exp_annotations:
+              summary: db1 is unconfirmed, so its vote may not count
+              description: Start all voters, or see docs/operations.md#a-node-is-unconfirmed.
+
+  - interval: 1m
+    input_series:
       - series: raft_kv_alarm{job="raft-kv", instance="db1", alarm="disk_full"}
         values: 1x20
       - series: raft_kv_alarm{job="raft-kv", instance="db2", alarm="disk_full"}

@@ -90,6 +90,26 @@ groups:
           summary: The nodes of {{ $labels.job }} disagree about the state of the store
           description: raft-cli doctor names the nodes, and says what to do.
 
+      # Every node reports how many nodes it knows to hold such writes.
+      - alert: RaftKvLostWrites
+        expr: max by (job) (raft_kv_lost_writes) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: A node of {{ $labels.job }} holds committed writes that the majority lacks
+          description: >-
+            Keep the data directory of that node, which raft-cli doctor names. See
+            docs/operations.md#lost-writes.
+
+      - alert: RaftKvUnconfirmed
+        expr: raft_kv_unconfirmed == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is unconfirmed, so its vote may not count"
+          description: Start all voters, or see docs/operations.md#a-node-is-unconfirmed.
+
       - alert: RaftKvDiskFailing
         expr: raft_kv_alarm{alarm=~"disk_full|disk_hung|slow"} == 1
         for: 1m

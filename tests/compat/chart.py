@@ -160,8 +160,13 @@ class Chart:
             self.sh(f"helm lint --strict --kube-version 1.34.0 {CHART} --set {values}")
         for values, reason in [("replicas=2", "minimum"), ("tls.nodeSecret=a", "belong together"),
                                ("restore.url=s3://a/b", "the same moment"), ("restore.time=10m", "pattern"),
-                               ("archiver.url=s3://a/b", "set restore.url")]:
+                               ("replicas=6", "maximum")]:
             assert reason in self.fails(f"helm template --kube-version 1.34.0 {CHART} --set {values}"), values
+
+    def check_restore_sets_later_replicas_aside_and_states_no_intent(self):
+        text = self.sh(f"helm template --kube-version 1.34.0 {CHART} --set replicas=5,restore.url=s3://a/b,restore.revision=7")
+        same(re.findall(r"configMapKeyRef: .* key: (.*)\}", text), ["restore"] * 3 + ["set-aside"] * 2)
+        assert "--replaces" not in text
 
     def check_api_server_enforces_restricted_pod_security(self):
         self.sh(f"""kubectl create namespace {NAMESPACE}
@@ -170,6 +175,31 @@ class Chart:
         apply = f"helm template {CHART} | sed 's/Escalation: false/Escalation: %s/' | kubectl apply --dry-run=server -f -"
         self.sh(apply % "false")
         assert "PodSecurity" in self.fails(apply % "true")
+
+    def check_rendered_chart_creates_a_cluster_only_on_request(self):
+        self.sh(f"""raft-cli certs init rendered '*.raft-kv.{NAMESPACE}.svc'
+            for it in node client.root; do
+                kubectl create secret generic $it --from-file=rendered/ca.crt --from-file=tls.crt=rendered/$it.crt --from-file=tls.key=rendered/$it.key
+            done""")
+        render = f"helm template raft-kv {CHART} --set bootstrap=true,tls.nodeSecret=node,tls.rootSecret=client.root"
+        self.sh(f"{render} | kubectl apply -f -")
+        assert_no_cluster([self.node(id) for id in (1, 2, 3)])
+        self.sh(self.block("Create the cluster yourself") + "cli --timeout 60 set app/color red")
+        self.assert_healthy(3, "red")
+        self.sh("kubectl wait --for condition=complete --timeout 120s job/raft-kv-init")
+        self.lose(1, 2, 3, volumes=True)
+        # The second rendering can look at the cluster, and still counts as an installation.
+        for flags in "", "--dry-run=server --take-ownership":
+            self.sh(f"kubectl delete jobs --all --cascade=foreground; {render} {flags} | kubectl apply -f -")
+            assert not [it for it in self.get("jobs")["items"] if "init" in it["metadata"]["name"]]
+            assert_no_cluster([self.node(id) for id in (1, 2, 3)])
+        self.sh(f"""{render} | kubectl delete --cascade=foreground -f -
+            kubectl delete pvc --all; kubectl delete secret node client.root""")
+
+    def check_first_installation_with_an_archive_must_choose(self):
+        install = f"helm install raft-kv {CHART} --dry-run=server --set archiver.url=s3://a/b"
+        assert "set restore.url" in self.fails(install)
+        assert "raft-kv-init-1" in self.sh(f"{install},bootstrap=true")
 
     def check_upgrade_repairs_an_installation_with_a_wrong_image(self):
         self.sh(f"""helm install raft-kv {CHART} --set image.tag=wrong,replicas=4
@@ -185,6 +215,13 @@ class Chart:
         self.sh("helm rollback raft-kv 2; kubectl wait --for condition=complete --timeout 120s job/raft-kv-init-2")
         assert_no_cluster([self.node(id) for id in (1, 2, 3, 4)])
         self.sh("helm uninstall raft-kv --wait --cascade foreground; kubectl delete pvc --all")
+
+    def check_installation_after_the_loss_of_all_volumes_is_refused(self):
+        install = f"helm install raft-kv {CHART} --set bootstrap=true"
+        assert "--from=cronjob/raft-kv-init" in self.sh(f"{install},bootstrap=false --dry-run=server").split("NOTES:")[1]
+        for trace in "configmap/raft-kv-permit", "secret/raft-kv-ca":
+            assert f"{trace.split('/')[1]}, but its volumes are gone" in self.fails(install)
+            self.sh(f"kubectl delete {trace}")
 
     def check_installation_creates_a_cluster_without_exec(self):
         self.sh(self.block("Install"))
@@ -294,13 +331,10 @@ class Chart:
             self.lose(1, 2, volumes=True)
             self.sh(f"helm upgrade raft-kv {CHART} --reuse-values")
             assert not [it for it in self.get("jobs")["items"] if "init" in it["metadata"]["name"]]
-            # Neither does the Job of a new installation, with or without that node.
-            self.sh(f"""helm get values raft-kv --output yaml > values.yaml
-                helm template raft-kv {CHART} --values values.yaml --set bootstrap=true |
-                    kubectl apply --server-side --force-conflicts -f - \\
-                        --selector 'app.kubernetes.io/component in (init, permit)'""")
+            # Neither does the operator's Job, with or without that node.
+            self.sh(self.block("Create the cluster yourself"))
             assert_no_cluster([self.node(1), self.node(2)])
-        self.sh("kubectl wait --for condition=complete --timeout 120s job/raft-kv-init-1; kubectl delete job/raft-kv-init-1")
+        self.sh("kubectl wait --for condition=complete --timeout 120s job/raft-kv-init; kubectl delete job/raft-kv-init")
         assert_no_cluster([self.node(1), self.node(2)])
 
     def check_lost_quorum_is_recovered_from_the_survivor(self):
@@ -366,6 +400,7 @@ class Chart:
     def check_new_installation_continues_with_the_volumes(self):
         self.sh(f"""helm uninstall raft-kv --wait --cascade foreground
             helm install raft-kv {CHART} --wait --wait-for-jobs --set replicas=4""")
+        assert not [it for it in self.get("jobs")["items"] if "init" in it["metadata"]["name"]]
         self.assert_healthy(4, "orange")
 
 

@@ -15,8 +15,9 @@ clusterDomain: cluster.local
 # The number of nodes, from 3 to 5. A change adds or removes members.
 replicas: 3
 
-# Whether the installation creates a cluster. It does so only if all nodes are empty. The default is
-# true, but an installation with `archiver.url` must choose, because the archive may have its data.
+# Whether a first `helm install` creates the cluster. The default is true, but an installation with
+# `archiver.url` must choose, because the archive may have its data. `helm template` and Argo CD
+# never create a cluster, whatever this says.
 bootstrap: null
 
 # Further flags of raft-kv, without their dashes, such as `quota: 512MiB`. For IPv6, set `bind` to
@@ -79,7 +80,7 @@ restore:
   revision: 0
   # A Secret whose key `identity` is the private key of an encrypted archive.
   identitySecret: ""
-  # Further flags of `raft-kv restore`, such as --timeline=NAME.
+  # Further flags of `raft-kv restore`, such as --timeline=NAME or --copy.
   args: []
 
 # While this is true, the nodes are stopped, and an idle pod mounts each volume.

@@ -28,6 +28,56 @@ app.kubernetes.io/component: {{ last . }}
 {{- if or .Values.maintenance .Values.restore.url }}true{{ end -}}
 {{- end -}}
 
+{{/* Empty under `helm template` and Argo CD, where even the lookup of a list gives nothing. */}}
+{{- define "raft-kv.canLookUp" -}}
+{{- if lookup "batch/v1" "Job" .Release.Namespace "" }}true{{ end -}}
+{{- end -}}
+
+{{/*
+Empty unless this run of Helm creates the cluster. That takes an installation which has looked for
+an earlier one and found no trace, or an upgrade that repairs one whose Job is still trying. No value
+replaces that evidence, because values stay in Git and are applied again after the volumes are lost.
+*/}}
+{{- define "raft-kv.createsCluster" -}}
+{{- $name := include "raft-kv.name" . -}}
+{{- $namespace := .Release.Namespace -}}
+{{- $isChosen := kindIs "bool" .Values.bootstrap -}}
+{{- if and (or .Values.bootstrap (not $isChosen)) (include "raft-kv.canLookUp" .) -}}
+{{- $isNew := and .Release.IsInstall (not (lookup "apps/v1" "StatefulSet" $namespace $name)) -}}
+{{- if $isNew -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" $namespace "").items -}}
+{{- if and (regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name) (not .metadata.deletionTimestamp) -}}
+{{- $isNew = false -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- /* `helm uninstall` leaves these two behind. */ -}}
+{{- range $kind, $object := dict "Secret" (print $name "-ca") "ConfigMap" (print $name "-permit") -}}
+{{- if and $isNew (lookup "v1" $kind $namespace $object) -}}
+{{- fail (printf "an earlier installation has left the %s %s, but its volumes are gone; to restore its data, set restore.url or maintenance=true; to create an empty cluster, install with bootstrap=false and without --wait, and then run: %s" $kind $object (include "raft-kv.initCommand" $)) -}}
+{{- end -}}
+{{- end -}}
+{{- if .Release.IsUpgrade -}}
+{{- range (lookup "batch/v1" "Job" $namespace "").items -}}
+{{- $hasEnded := or (dig "status" "succeeded" 0 .) (dig "status" "conditions" list .) -}}
+{{- if and (regexMatch (printf "^%s-init-[0-9]+$" $name) .metadata.name) (not $hasEnded) -}}
+{{- $isNew = true -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- if and $isNew .Values.archiver.url (not $isChosen) -}}
+{{- fail (printf "%s may have the data of an earlier cluster; to restore it, set restore.url; to create an empty cluster, set bootstrap=true" .Values.archiver.url) -}}
+{{- end -}}
+{{- if $isNew }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The command with which an operator creates the cluster otherwise. */}}
+{{- define "raft-kv.initCommand" -}}
+{{- $job := print (include "raft-kv.name" .) "-init" -}}
+kubectl --namespace {{ .Release.Namespace }} create job {{ $job }} --from=cronjob/{{ $job }}
+{{- end -}}
+
 {{/* A Job cannot be changed, so its name ends with this hash of everything that could change it. */}}
 {{- define "raft-kv.hash" -}}
 {{- list .Release.Revision .Values .Chart.Version .Chart.AppVersion | toJson | sha256sum | trunc 8 -}}
@@ -135,16 +185,16 @@ storageClassName: {{ quote . }}
 Lets a Job act only in the installation or upgrade that has asked for it. A rollback recreates the
 Jobs of its revision, which must not create or restore a cluster again. Such a Job therefore takes
 its subcommand from a ConfigMap, which a rollback first overwrites with one that does nothing.
-Takes a list of the root context and the subcommand. Without a cluster to look at, Helm would print
+Takes a list of the root context and the subcommands. Without a cluster to look at, Helm would print
 both ConfigMaps as ordinary objects.
 */}}
 {{- define "raft-kv.permit" -}}
 {{- $root := first . -}}
-{{- $hooks := dict "pre-install,pre-upgrade" (last .) -}}
-{{- if lookup "batch/v1" "Job" $root.Release.Namespace "" -}}
-{{- $_ := set $hooks "pre-rollback" "--version" -}}
+{{- $hooks := list "pre-install,pre-upgrade" -}}
+{{- if include "raft-kv.canLookUp" $root -}}
+{{- $hooks = append $hooks "pre-rollback" -}}
 {{- end -}}
-{{- range $hook, $subcommand := $hooks }}
+{{- range $hook := $hooks }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -154,11 +204,13 @@ metadata:
   annotations:
     helm.sh/hook: {{ $hook }}
 data:
-  {{ last $ }}: {{ quote $subcommand }}
+  {{- range rest $ }}
+  {{ . }}: {{ eq $hook "pre-rollback" | ternary "--version" . | quote }}
+  {{- end }}
 {{- end }}
 {{- end -}}
 
-{{/* The variable SUBCOMMAND, from that ConfigMap. Takes the same list. */}}
+{{/* The variable SUBCOMMAND, from that ConfigMap. Takes a list of the root context and one subcommand. */}}
 {{- define "raft-kv.permitEnv" -}}
 - name: SUBCOMMAND
   valueFrom:

@@ -1,4 +1,32 @@
-{{/* A Job that runs raft-cli as root, with a dict of root, component, suffix, commands and hook. */}}
+{{/* The spec of a Job that runs raft-cli as root, with a dict of root, component, commands, hook and env. */}}
+{{- define "raft-kv.jobSpec" -}}
+{{- /* A hook must not go on after Helm has given up. */ -}}
+backoffLimit: {{ if .hook }}0{{ else }}20{{ end }}
+template:
+  metadata:
+    labels: {{- include "raft-kv.labels" (list .root .component) | nindent 6 }}
+  spec:
+    {{- include "raft-kv.pod" .root | nindent 4 }}
+    restartPolicy: {{ if .hook }}Never{{ else }}OnFailure{{ end }}
+    terminationGracePeriodSeconds: 1
+    containers:
+      {{- range $index, $command := .commands }}
+      - name: {{ $.component }}{{ if $index }}-{{ add1 $index }}{{ end }}
+        {{- include "raft-kv.container" $.root | nindent 8 }}
+        command: {{ concat (list "raft-cli" "--certs-dir=/etc/raft-kv/root") $command | toJson }}
+        {{- with $.env }}
+        env: {{- . | nindent 10 }}
+        {{- end }}
+        resources:
+          requests: {cpu: 10m, memory: 32Mi}
+          limits: {memory: 128Mi}
+        volumeMounts:
+          - {name: root, mountPath: /etc/raft-kv/root, readOnly: true}
+      {{- end }}
+    volumes: {{- include "raft-kv.rootVolume" .root | nindent 6 }}
+{{- end }}
+
+{{/* Such a Job. The dict also has the suffix of its name. */}}
 {{- define "raft-kv.job" }}
 ---
 apiVersion: batch/v1
@@ -11,53 +39,37 @@ metadata:
     helm.sh/hook: {{ . }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
   {{- end }}
-spec:
-  {{- /* A hook must not go on after Helm has given up. */}}
-  backoffLimit: {{ if .hook }}0{{ else }}20{{ end }}
-  template:
-    metadata:
-      labels: {{- include "raft-kv.labels" (list .root .component) | nindent 8 }}
-    spec:
-      {{- include "raft-kv.pod" .root | nindent 6 }}
-      restartPolicy: {{ if .hook }}Never{{ else }}OnFailure{{ end }}
-      terminationGracePeriodSeconds: 1
-      containers:
-        {{- range $index, $command := .commands }}
-        - name: {{ $.component }}{{ if $index }}-{{ add1 $index }}{{ end }}
-          {{- include "raft-kv.container" $.root | nindent 10 }}
-          command: {{ concat (list "raft-cli" "--certs-dir=/etc/raft-kv/root") $command | toJson }}
-          {{- if eq $.component "init" }}
-          env: {{- include "raft-kv.permitEnv" (list $.root "init") | nindent 12 }}
-          {{- end }}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 128Mi}
-          volumeMounts:
-            - {name: root, mountPath: /etc/raft-kv/root, readOnly: true}
-        {{- end }}
-      volumes: {{- include "raft-kv.rootVolume" .root | nindent 8 }}
+spec: {{- include "raft-kv.jobSpec" . | nindent 2 }}
 {{- end }}
 
 {{- if not (include "raft-kv.isStopped" .) }}
 {{- $name := include "raft-kv.name" . }}
 {{- $all := include "raft-kv.addresses" (list . .Values.replicas) }}
 
-{{- /* Only the installation creates a cluster, or an upgrade that repairs an installation. */}}
-{{- $isNew := .Release.IsInstall }}
-{{- range (lookup "batch/v1" "Job" .Release.Namespace "").items }}
-{{- if and (regexMatch (printf "^%s-init-[0-9]+$" $name) .metadata.name) (not (dig "status" "succeeded" 0 .)) }}
-{{- $isNew = true }}
-{{- end }}
-{{- end }}
-{{- $isChosen := kindIs "bool" .Values.bootstrap }}
-{{- if and $isNew .Values.archiver.url (not $isChosen) }}
-{{- fail (printf "%s may have the data of an earlier cluster; to restore it, set restore.url; to create an empty cluster, set bootstrap=true; to continue with existing volumes, set bootstrap=false" .Values.archiver.url) }}
-{{- end }}
-{{- if and $isNew (or .Values.bootstrap (not $isChosen)) }}
-{{- $command := list (print "--cluster=" $all) "--timeout=10m" "$(SUBCOMMAND)" "--empty" }}
+{{- $options := list (print "--cluster=" $all) "--timeout=10m" }}
+{{- if include "raft-kv.createsCluster" . }}
+{{- $command := concat $options (list "$(SUBCOMMAND)" "--empty") }}
 {{- template "raft-kv.permit" list . "init" }}
-{{- template "raft-kv.job" dict "root" . "component" "init" "suffix" .Release.Revision "commands" (list $command) }}
+{{- template "raft-kv.job" dict "root" . "component" "init" "suffix" .Release.Revision "commands" (list $command) "env" (include "raft-kv.permitEnv" (list . "init")) }}
 {{- end }}
+---
+# This never runs by itself. To create a new, empty cluster, run once:
+#   {{ include "raft-kv.initCommand" . }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}-init
+  labels: {{- include "raft-kv.labels" (list . "init") | nindent 4 }}
+spec:
+  suspend: true
+  # February has no such day, so resuming the CronJob starts nothing either.
+  schedule: 0 0 31 2 *
+  jobTemplate:
+    spec:
+      {{- $command := concat $options (list "init" "--empty") }}
+      {{- include "raft-kv.jobSpec" (dict "root" . "component" "init" "commands" (list $command)) | nindent 6 }}
+      # Frees the Job's name.
+      ttlSecondsAfterFinished: 3600
 
 {{- $set := list "member" "set" $all }}
 {{- $cluster := print "--cluster=" (include "raft-kv.addresses" (list . 3)) }}

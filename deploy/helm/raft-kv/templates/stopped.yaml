@@ -1,4 +1,4 @@
-{{/* The pod for one stopped node's volume, with a dict of root, component, id and command. */}}
+{{/* The pod for one stopped node's volume, with a dict of root, component, id, command and subcommand. */}}
 {{- define "raft-kv.volumePod" -}}
 {{- $values := .root.Values -}}
 {{- include "raft-kv.pod" .root }}
@@ -19,8 +19,8 @@ containers:
       - name: RAFT_KV_ID
         value: {{ quote .id }}
       {{- include "raft-kv.dataEnv" .root | nindent 6 }}
-      {{- if eq .component "restore" }}
-      {{- include "raft-kv.permitEnv" (list .root "restore") | nindent 6 }}
+      {{- if .subcommand }}
+      {{- include "raft-kv.permitEnv" (list .root .subcommand) | nindent 6 }}
       {{- end }}
     resources: {{ toJson $values.resources }}
     volumeMounts:
@@ -50,10 +50,15 @@ volumes:
 {{- end }}
 
 {{- if $restore.url }}
-{{- template "raft-kv.permit" list . "restore" }}
+{{- template "raft-kv.permit" list . "restore" "set-aside" }}
 {{- end }}
 
-{{- /* Only the initial members are restored. The others are emptied, and added again afterwards. */}}
+{{- /*
+Only the three initial members are restored. The others are emptied, and added again afterwards.
+Three are a majority of the five replicas that the schema allows, so the addresses make a restore of
+this installation's archive a replacement, and that of another's a copy. The chart cannot tell whose
+archive it is given, and so must never pass --replaces.
+*/}}
 {{- range $index := until (int .Values.replicas) }}
 {{- $id := add1 $index }}
 {{- $claim := printf "data-%s-%d" $name $id }}
@@ -86,19 +91,25 @@ spec: {{- include "raft-kv.volumePod" (dict "root" $ "component" "maintenance" "
 {{- if $restore.identitySecret }}
 {{- $command = append $command "--identity=/etc/raft-kv/archive/identity" }}
 {{- end }}
+{{- $subcommand := "restore" }}
+{{- if gt $id 3 }}
+{{- $subcommand = "set-aside" }}
+{{- $command = list "raft-kv" "$(SUBCOMMAND)" }}
+{{- end }}
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-restore-{{ $id }}-{{ include "raft-kv.hash" $ }}
   labels: {{- include "raft-kv.labels" (list $ "restore") | nindent 4 }}
 spec:
+  # A Job is refused while its node or a leader still runs. The retries outlast their shutdown.
   backoffLimit: 3
   template:
     metadata:
       labels: {{- include "raft-kv.labels" (list $ "restore") | nindent 8 }}
     spec:
       restartPolicy: Never
-      {{- include "raft-kv.volumePod" (dict "root" $ "component" "restore" "id" $id "command" $command) | nindent 6 }}
+      {{- include "raft-kv.volumePod" (dict "root" $ "component" "restore" "id" $id "command" $command "subcommand" $subcommand) | nindent 6 }}
 {{- end }}
 {{- end }}
 {{- end }}
