@@ -209,6 +209,36 @@ fn invalid_or_unsafe_changes_are_rejected_with_a_reason() {
 }
 
 #[test]
+fn address_of_another_cluster_or_member_is_refused() {
+    let (cluster, other_cluster) = (Cluster::start(), Cluster::start_with_size(1, 0));
+    assert_eq!(other_cluster.cli(["set", "name", "Bob"]).code, 0);
+    let foreign = other_cluster.address(1);
+    let voters = format!("{},{foreign}", cluster.list());
+    for change in [
+        &["add", foreign][..],
+        &["update", "3", foreign],
+        &["replace", "3", foreign],
+        &["set", &voters],
+    ] {
+        for dry_run in [&["--dry-run"][..], &[]] {
+            // A command that retried until this timeout would fail the test.
+            let ran = cluster.cli([&["--timeout", "10m", "member"], change, dry_run].concat());
+            assert!(ran.code == 9 && ran.stderr.contains(foreign), "{change:?}: {ran:?}");
+        }
+    }
+    let body = json!({ "ID": 3, "peerURLs": [format!("http://{foreign}")] }).to_string();
+    for call in ["add", "update"] {
+        let request = format!("POST /v3/cluster/member/{call}");
+        let (_, _, body) = crate::http::call(cluster.address(1), &request, "", &body);
+        assert!(body.contains("wrong cluster"), "{call}: {body}");
+    }
+    let (_, port) = cluster.address(2).rsplit_once(':').unwrap();
+    let host = if cluster.address(2).starts_with("localhost") { "127.0.0.1" } else { "localhost" };
+    assert_rejected(&cluster, &["member", "update", "3", &format!("{host}:{port}")], "node 2");
+    assert_eq!(members(&cluster).len(), 3);
+}
+
+#[test]
 fn leadership_transfer_is_transparent_to_clients() {
     let cluster = Cluster::start();
     let load = Load::start(cluster.addresses());

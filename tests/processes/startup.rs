@@ -41,6 +41,24 @@ fn bad_flags_are_rejected_without_creating_the_data_directory() {
 }
 
 #[test]
+fn garbled_directory_is_refused_by_every_command_that_would_create_it() {
+    let dir = tempfile::tempdir().unwrap();
+    for arguments in [
+        &["--data-dir"][..],
+        &["--wal-dir"],
+        &["etcd", "--data-dir"],
+        &["init", "--data-dir"],
+        &["restore", "backup", "--id", "1", "--cluster", THREE, "--data-dir"],
+    ] {
+        let mut command =
+            std::process::Command::new(node_command(1, THREE, dir.path()).get_program());
+        command.current_dir(dir.path()).args(arguments).arg("data\r");
+        assert_startup_error(&CommandOutput::run(&mut command), 2, "carriage return");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "{arguments:?}");
+    }
+}
+
+#[test]
 fn startup_error_exits_even_if_stderr_is_closed_or_full() {
     let run = |stderr: PipeWriter| {
         let mut command = node_command(0, THREE, Path::new("data"));

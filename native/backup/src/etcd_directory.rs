@@ -56,7 +56,8 @@ impl EtcdDirectory {
     pub fn read(snap: &Path, wal: &Path, drops_members: bool) -> Result<Self, String> {
         let (path, progress) = (snap.join("db"), Progress::new(false));
         let mut database = File::open(&path).map_err(unreadable(&path))?;
-        database.try_lock().map_err(|error| match error {
+        // NFS grants an exclusive lock only to a writer. A shared one conflicts with etcd's too.
+        database.try_lock_shared().map_err(|error| match error {
             TryLockError::WouldBlock => "etcd is still running on it".to_owned(),
             TryLockError::Error(error) => unreadable(&path)(error),
         })?;

@@ -1,5 +1,6 @@
 //! `raft-cli member` and `raft-cli transfer`: membership changes and leadership transfer.
 
+mod address;
 mod set;
 
 use super::error::CliError;
@@ -9,9 +10,9 @@ use super::values::node_id;
 use clap::Subcommand;
 use raft_kv_client::{Client, ClientError, ConnectOptions, Monitor};
 use raft_kv_core::error::Error;
-use raft_kv_core::id::NodeId;
+use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::{Change, Configuration, Goal, Member, Profile};
-use raft_kv_core::request::{Changed, Reply, Request};
+use raft_kv_core::request::{Changed, ClusterIdentity, Reply, Request};
 use raft_kv_net::address::{Address, Addresses};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -162,6 +163,8 @@ pub(super) async fn run(
         }
         Command::Promote { id, options } => (Change::Promote(id), options),
         Command::Update { id, address: Address(address), options } => {
+            // The node that gets the request checks too, unless it is of an older version.
+            address::check(client, address::own_cluster(client).await?, &address).await?;
             (Change::Update { node: id, address }, options)
         }
         Command::Remove { id, options } => (Change::Remove(id), options),
@@ -180,6 +183,12 @@ async fn request(client: &Client, change: &Change, dry_run: bool) -> Result<Chan
         Err(ClientError::Api(Error::OutcomeUnknown)) => Err(outcome_unknown(
             "outcome unknown: the change may or may not take effect; check raft-cli member list",
         )),
+        Err(failure @ ClientError::Api(Error::ClusterMismatch { have, want })) => {
+            Err(match change {
+                Change::Update { address, .. } => address::wrong_cluster(address, have, want),
+                _ => failure.into(),
+            })
+        }
         Err(failure) => Err(failure.into()),
     }
 }
@@ -219,8 +228,7 @@ async fn identify_new_node(
     Address(address): Address,
     timeout: Duration,
 ) -> Result<Member, CliError> {
-    // Any request makes the client learn the cluster ID.
-    client.request(Request::Status).await?;
+    let own = address::own_cluster(client).await?;
     let deadline = Instant::now() + timeout;
     let remaining = || deadline.saturating_duration_since(Instant::now());
     let welcome = loop {
@@ -242,18 +250,22 @@ async fn identify_new_node(
         }
         welcome => welcome?,
     };
-    match client.cluster() {
-        Some(want) if want != welcome.cluster => {
-            let error = Error::ClusterMismatch { have: welcome.cluster, want };
-            Err(ClientError::Api(error).into())
-        }
-        _ => {
-            let mut monitor = Monitor::open(&address, None, client.options(), timeout).await?;
-            let (diagnostics, _) = monitor.diagnostics().await?;
-            let address = diagnostics.settings.peer_address.unwrap_or(address);
-            Ok(Member { id: welcome.node, address, incarnation: welcome.incarnation })
-        }
+    if welcome.cluster != own.id {
+        let (have, want) = (welcome.cluster, own.id);
+        // An empty node changes its cluster when it learns of a restore, so `set` waits for it.
+        return Err(match welcome.commit_index {
+            Index(0) => ClientError::Api(Error::ClusterMismatch { have, want }).into(),
+            _ => address::wrong_cluster(&address, have, want),
+        });
     }
+    let mut monitor = Monitor::open(&address, None, client.options(), timeout).await?;
+    let incarnation = monitor.status().await?.configuration.cluster_incarnation;
+    if own.differs_from(ClusterIdentity { id: welcome.cluster, incarnation }) {
+        return Err(address::wrong_cluster(&address, welcome.cluster, own.id));
+    }
+    let (diagnostics, _) = monitor.diagnostics().await?;
+    let address = diagnostics.settings.peer_address.unwrap_or(address);
+    Ok(Member { id: welcome.node, address, incarnation: welcome.incarnation })
 }
 
 /// Prints a change, or its dry run, and the fault tolerance once it has completed.

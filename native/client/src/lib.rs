@@ -51,7 +51,7 @@ pub use keys::{Deleted, Scan, Written};
 pub use lease::Lease;
 pub use lock::{Lock, Observer};
 pub use login::Login;
-pub use monitoring::{Monitor, status, welcome};
+pub use monitoring::{Monitor, identify, status, welcome};
 pub use options::ConnectOptions;
 pub use raft_kv_core::api::{
     AuthChange, AuthInfo, AuthQuery, Author, Compare, Condition, Delete, Item, KeyChange, KeyRange,

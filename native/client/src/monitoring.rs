@@ -4,9 +4,9 @@ use crate::connection::Connection;
 use crate::error::{ClientError, unreachable};
 use crate::options::ConnectOptions;
 use raft_kv_core::error::Error;
-use raft_kv_core::id::NodeId;
+use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_core::request::Reply;
-use raft_kv_core::request::{Request, Status};
+use raft_kv_core::request::{ClusterIdentity, Request, Status};
 use raft_kv_core::telemetry::ClientUsage;
 use raft_kv_core::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_core::telemetry::node_history::{Cursor, NodeHistory};
@@ -181,4 +181,25 @@ pub async fn welcome(
 ) -> Result<Welcome, ClientError> {
     let options = ConnectOptions { login: None, ..options.clone() };
     Ok(Monitor::open(address, None, &options, timeout).await?.welcome)
+}
+
+/// Fetches the handshake and the cluster of the node at `address`. Only a node with the cluster ID
+/// `own` gets the log-in, and is asked for the incarnation. That stays unknown if it does not tell.
+///
+/// # Errors
+/// If the node rejects the connection or does not respond within `timeout`.
+pub async fn identify(
+    address: &str,
+    own: ClusterId,
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> Result<(Welcome, ClusterIdentity), ClientError> {
+    let welcome = welcome(address, options, timeout).await?;
+    let mut cluster = ClusterIdentity { id: welcome.cluster, incarnation: Incarnation::UNKNOWN };
+    if cluster.id == own
+        && let Ok((_, status)) = status(address, options, timeout).await
+    {
+        cluster.incarnation = status.configuration.cluster_incarnation;
+    }
+    Ok((welcome, cluster))
 }

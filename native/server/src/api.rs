@@ -13,6 +13,7 @@ pub(crate) mod backup_stream;
 pub(crate) mod etcd;
 pub(crate) mod http;
 mod init;
+mod member_address;
 pub(crate) mod methods;
 pub(crate) mod monitoring;
 mod relay;

@@ -1,5 +1,6 @@
 //! The settings of a node, with their defaults and their validation.
 
+pub(crate) mod directory_path;
 pub(crate) mod host_pattern;
 mod ports;
 
@@ -243,6 +244,8 @@ impl NodeOptions {
     /// # Errors
     /// A value is out of range, or contradicts another.
     pub fn validate(&self) -> Result<(), NodeError> {
+        directory_path::check_path("--data-dir", &self.data_dir)?;
+        self.wal_dir.iter().try_for_each(|dir| directory_path::check_path("--wal-dir", dir))?;
         self.validate_api().map_err(NodeError::options)?;
         if let Some(cost) = self.bcrypt_cost.filter(|cost| !BCRYPT_COSTS.contains(cost)) {
             let (min, max) = BCRYPT_COSTS.into_inner();

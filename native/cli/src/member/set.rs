@@ -1,7 +1,7 @@
 //! `raft-cli member set`: changes the membership until it matches a list. It can be repeated and
 //! interrupted at any point, so an orchestrator can run it after every change of its settings.
 
-use super::{identify_new_node, print_change, request};
+use super::{address, identify_new_node, print_change, request};
 use crate::error::CliError;
 use crate::output::Output;
 use raft_kv_client::{Client, ClientError, ConnectOptions};
@@ -99,6 +99,7 @@ pub(super) async fn run(
             Err(error @ CliError::Request(ClientError::Api(Error::Auth { .. }))) => {
                 return Err(error);
             }
+            Err(error) if address::is_wrong_cluster(&error) => return Err(error),
             // A node may be starting or catching up, or the previous change be in progress. The
             // next plan shows whether a change of unknown outcome has happened.
             Err(CliError::Request(_) | CliError::Other { .. }) => {
@@ -125,7 +126,11 @@ async fn connect(
     timeout: Duration,
 ) -> Result<Client, CliError> {
     let client = Client::new(addresses.to_vec(), timeout).with_options(options.clone());
-    client.request(Request::Status).await?;
+    let own = address::own_cluster(&client).await?;
+    // Before any change, and before the client may turn to a cluster that has the same ID.
+    for voter in voters {
+        address::check(&client, own, voter).await?;
+    }
     // All of the given addresses may be removed.
     client.add_addresses(voters);
     client.revision().await?;

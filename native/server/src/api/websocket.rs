@@ -10,7 +10,7 @@ mod codec;
 use crate::api::admission::wrong_port;
 use crate::api::auth::Remote;
 use crate::api::monitoring::{self, Query};
-use crate::api::{Api, backup_stream, init, relay, restore};
+use crate::api::{Api, backup_stream, init, member_address, relay, restore};
 use crate::budget::meter::{self, SMALL_BYTES_MAX};
 use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
@@ -29,6 +29,7 @@ use raft_kv_core::api::{Caller, WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Purpose;
 use raft_kv_core::id::{NodeId, Revision};
+use raft_kv_core::raft::Change;
 use raft_kv_core::request::Request;
 use raft_kv_core::wire::{Credentials, Frame, Welcome};
 use raft_kv_net::websocket::{
@@ -400,6 +401,11 @@ impl<'a> Connection<'a> {
                 let reason = format!("request id {id} is already in flight; use unique ids");
                 return Err(ConnectionError::Protocol(Error::Invalid { reason }));
             }
+            Frame::Request { id, request: request @ Request::Change { .. } } => {
+                self.submit(requests);
+                let checked = Box::pin(check_change(self.api, &self.caller, &request)).await;
+                checked.and_then(|()| self.admit(id, request, bytes)).map(|it| requests.push(it))
+            }
             Frame::Request { id, request } => {
                 self.admit(id, request, bytes).map(|it| requests.push(it))
             }
@@ -673,6 +679,14 @@ impl<'a> Connection<'a> {
     fn has_capacity(&self) -> bool {
         self.in_flight.len() < IN_FLIGHT_MAX && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
     }
+}
+
+/// Checks the new address of a member. The client checks that of a new node, which it must reach.
+async fn check_change(api: &Api, caller: &Caller, request: &Request) -> Result<(), Error> {
+    let Request::Change { change: Change::Update { node, address }, .. } = request else {
+        return Ok(());
+    };
+    member_address::check(api, caller, address, Some(*node)).await.map(drop)
 }
 
 /// What a frame has asked for, which decides how it is refused.

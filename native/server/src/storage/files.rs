@@ -3,11 +3,12 @@
 //! [`datadir`] has the durable file operations, [`layout`] the place of the files, and `name` their
 //! names. [`data`] has the files that a checkpoint lists, and [`undo`] the marker of the undo
 //! history. [`reads`] repeats the reads that fail. [`node_history`] keeps the node's events and
-//! samples.
+//! samples. `lock` keeps other hosts out.
 
 pub(crate) mod data;
 pub(crate) mod datadir;
 pub(crate) mod layout;
+mod lock;
 pub(super) mod name;
 pub(crate) mod node_history;
 pub(crate) mod reads;

@@ -2,19 +2,21 @@
 
 use super::backend::{Answer, Backend};
 use super::errors;
+use crate::api::member_address;
 use raft_kv_core::api::{Read, Txn};
 use raft_kv_core::error::ConfChangeError::{LastVoter, LosesQuorum};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Revision};
 use raft_kv_core::raft::{Change, Configuration, Goal, Member, Profile};
-use raft_kv_core::request::{self, Changed};
+use raft_kv_core::request::{self, Changed, wrong_cluster_message};
+use raft_kv_core::wire::Welcome;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, cluster_server::Cluster};
 use raft_kv_net::address::{Address, Url};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
 
-/// How long MemberAdd waits for the new node, and MemberList for a quorum, before they go on.
+/// How long MemberList waits for a quorum before it goes on.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a change waits for a new voter.
@@ -29,10 +31,9 @@ impl Cluster for Backend {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Answer<pb::MemberAddResponse> {
-        // Before the node contacts an address of the caller's choice.
         self.require_root().await?;
         let request = request.into_inner();
-        let new = self.identify(self.peer_address(&request.peer_ur_ls)?).await;
+        let new = self.identify(self.peer_address(&request.peer_ur_ls)?).await?;
         let urls = [self.peer_url(&new)];
         let goal = if request.is_learner { Goal::Stay } else { Goal::Vote };
         let members = self.change(Change::Add { member: new, goal }).await?;
@@ -55,6 +56,7 @@ impl Cluster for Backend {
         self.require_root().await?;
         let request = request.into_inner();
         let (node, address) = (NodeId(request.id), self.peer_address(&request.peer_ur_ls)?);
+        self.check_address(&address, Some(node)).await?;
         let members = self.change(Change::Update { node, address }).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: self.member_header(), members }))
     }
@@ -113,22 +115,29 @@ impl Backend {
 
     /// Describes the new member at `address`. The cluster chooses its ID, unless an empty node was
     /// started there with `--join` and an ID of its own.
-    async fn identify(&self, address: String) -> Member {
-        let api = &self.api;
-        match raft_kv_client::welcome(
-            &address,
-            &api.settings.tls.connect_options(),
-            CONTACT_TIMEOUT,
-        )
-        .await
-        {
-            Ok(it)
-                if it.cluster == api.settings.identity.cluster && it.commit_index == Index(0) =>
-            {
+    async fn identify(&self, address: String) -> Result<Member, Status> {
+        let own = self.api.settings.identity.cluster;
+        Ok(match self.check_address(&address, None).await? {
+            Some(it) if it.cluster == own && it.commit_index == Index(0) => {
                 Member { id: it.node, address, incarnation: it.incarnation }
             }
             _ => Member { id: NodeId(0), address, incarnation: Incarnation::UNKNOWN },
-        }
+        })
+    }
+
+    /// Does as [`member_address::check`], with etcd's status codes.
+    async fn check_address(
+        &self,
+        address: &str,
+        moved: Option<NodeId>,
+    ) -> Result<Option<Welcome>, Status> {
+        let checked = member_address::check(&self.api, &self.context.caller, address, moved).await;
+        checked.map_err(|error| match error {
+            Error::ClusterMismatch { have, want } => {
+                Status::failed_precondition(wrong_cluster_message(address, have, want))
+            }
+            error => errors::status(error),
+        })
     }
 
     /// Commits a membership change, and returns the resulting members.

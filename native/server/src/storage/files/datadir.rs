@@ -18,18 +18,20 @@
 //! | `undo-since` | when the undo history was turned off or on, see [`undo`](super::undo) |
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
 //!
-//! The locks are on the directories themselves, so that a rejected start leaves no lock file.
+//! The locks are on the directories themselves, so that a rejected start leaves no lock file. Other
+//! hosts do not see those, so an existing file is [locked](super::lock) too.
 
 use crate::descriptors;
 use crate::error::NodeError;
 use crate::identity::Identity;
 use crate::storage::files::layout;
+use crate::storage::files::lock::{MemberLock, lock_error};
 use crate::storage::files::name::{IDENTITY, Name, RESERVE, WAL_LINK, own_files};
 use crate::storage::system::limits::modified_at;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::time::UnixTime;
 use rustix::fs::OFlags;
-use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -55,6 +57,8 @@ pub struct DataDir {
     root: Option<Box<Self>>,
     /// The folder of the segments, if they are not in this one.
     log: Option<Box<Self>>,
+    /// Keeps other hosts out. `None` until `member` has the file for that.
+    member_lock: Option<MemberLock>,
 }
 
 impl DataDir {
@@ -219,42 +223,66 @@ impl DataDir {
         let dir = Self::lock(path)?;
         match fs::read_dir(path).map_err(failed)?.next() {
             None => Ok(dir),
-            Some(_) => Err(NodeError::other(format!(
-                "data directory {} was just created by another process; start the node again",
-                path.display()
-            ))),
+            Some(_) => Err(just_created(path)),
         }
     }
 
     /// Locks the `member` of this data directory too, and returns that.
-    pub(in crate::storage) fn lock_member(self) -> Result<Self, NodeError> {
-        let member = Self::lock(&layout::member(&self.path))?;
-        Self { root: Some(Box::new(self)), ..member }.lock_log()
+    pub(in crate::storage) fn lock_member(mut self) -> Result<Self, NodeError> {
+        let member = Self::lock_directory(&layout::member(&self.path))?;
+        let member_lock = self.member_lock.take();
+        Self { root: Some(Box::new(self)), member_lock, ..member }.lock_log()
     }
 
     /// Locks the folder of the log too, if this `member` links to one.
     pub(in crate::storage) fn lock_log(self) -> Result<Self, NodeError> {
         let link = self.path.join(WAL_LINK);
-        let log = link.is_dir().then(|| Self::lock(&link)).transpose()?;
+        let log = link.is_dir().then(|| Self::lock_directory(&link)).transpose()?;
         Ok(Self { log: log.map(Box::new), ..self })
     }
 
     /// Returns the `member` of this data directory, ready for a node's files. Creates it if needed.
     pub(in crate::storage) fn prepare_member(self) -> Result<Self, NodeError> {
         let failed = |path: &Path, error| io_error("write to", path, &error);
-        let member = if self.root.is_some() {
+        let root = self.root.as_deref().unwrap_or(&self).path.clone();
+        let mut member = if self.root.is_some() {
             self
         } else {
             create_directory(&layout::member(&self.path))
                 .map_err(|error| failed(&self.path, error))?;
             self.lock_member()?
         };
-        layout::keep_etcd_out(&member.path).map_err(|error| failed(&member.path, error))?;
+        if member.member_lock.is_none() {
+            // Nothing has kept other hosts out since the directory was read.
+            let has_appeared = layout::is_member_folder(&member.path);
+            layout::keep_etcd_out(&member.path).map_err(|error| failed(&member.path, error))?;
+            member.member_lock = MemberLock::take(&root, &member.path)?;
+            let has_identity = is_present(&member.path.join(IDENTITY));
+            if has_appeared && has_identity.map_err(|error| io_error("read", &root, &error))? {
+                return Err(just_created(&root));
+            }
+        }
+        if member.member_lock.as_ref().is_some_and(|lock| !lock.is_exclusive) {
+            let error = io::Error::other("its file member/snap is read-only");
+            return Err(failed(&root, error));
+        }
         Ok(member)
     }
 
-    /// Opens and locks an existing directory.
+    /// Opens and locks an existing data directory.
     pub(in crate::storage) fn lock(path: &Path) -> Result<Self, NodeError> {
+        let dir = Self::lock_directory(path)?;
+        Ok(Self { member_lock: MemberLock::take(path, &layout::member(path))?, ..dir })
+    }
+
+    /// Opens and locks a folder `member`, without its data directory.
+    pub(in crate::storage) fn lock_member_folder(path: &Path) -> Result<Self, NodeError> {
+        let dir = Self::lock_directory(path)?;
+        Ok(Self { member_lock: MemberLock::take(path, path)?, ..dir })
+    }
+
+    /// Opens an existing directory, and locks it against the processes of this host.
+    fn lock_directory(path: &Path) -> Result<Self, NodeError> {
         // Opening a FIFO would block, so check the type first.
         let failed = |error| io_error("open", path, &error);
         if !fs::metadata(path).map_err(failed)?.is_dir() {
@@ -266,16 +294,16 @@ impl DataDir {
         let handle = File::open(path).map_err(failed)?;
         let inode =
             handle.metadata().map(|metadata| (metadata.dev(), metadata.ino())).map_err(failed)?;
-        match handle.try_lock() {
-            Ok(()) => Ok(Self { path: path.to_owned(), handle, inode, root: None, log: None }),
-            Err(TryLockError::WouldBlock) => Err(NodeError::other(format!(
-                "data directory {} is in use by another process; stop it or choose another \
-                 --data-dir",
-                path.display()
-            ))),
-            Err(TryLockError::Error(error)) => Err(io_error("lock", path, &error)),
-        }
+        handle.try_lock().map_err(|error| lock_error(path, error))?;
+        Ok(Self { path: path.to_owned(), handle, inode, root: None, log: None, member_lock: None })
     }
+}
+
+fn just_created(path: &Path) -> NodeError {
+    NodeError::other(format!(
+        "data directory {} was just created by another process; start the node again",
+        path.display()
+    ))
 }
 
 /// Durably creates the data directory `path`, unless it exists.

@@ -79,7 +79,8 @@ pub(in crate::storage) fn check(root: &Path) -> Result<(), NodeError> {
     Err(NodeError::identity(problem))
 }
 
-/// Durably creates the file that keeps etcd out of `member`.
+/// Durably creates the file that keeps etcd out of `member`. It must never be replaced, because
+/// it also carries the [lock](super::lock).
 pub(in crate::storage) fn keep_etcd_out(member: &Path) -> io::Result<()> {
     if member.join(SNAP).exists() { Ok(()) } else { create_marker(member, SNAP) }
 }

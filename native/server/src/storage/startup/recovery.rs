@@ -118,7 +118,7 @@ pub fn inspect(path: &Path) -> Result<Inspected, NodeError> {
 /// directory. The result must not be opened for writing.
 pub(in crate::storage) fn inspect_offline(path: &Path) -> Result<Inspected, NodeError> {
     if layout::is_member_folder(path) {
-        Inspected::read(path, DataDir::lock(path)?)
+        Inspected::read(path, DataDir::lock_member_folder(path)?)
     } else {
         inspect(path)
     }
