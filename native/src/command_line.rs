@@ -6,6 +6,7 @@ mod demo;
 mod etcd;
 mod offline;
 mod ports;
+mod restore;
 mod restore_target;
 mod retention;
 mod sources;
@@ -354,6 +355,7 @@ impl Task {
 
 /// Permits a bootstrap in `data_dir`.
 fn init(data_dir: &Path, ignores_archive: bool) -> Result<(), ExitError> {
+    data_dir::check_path("--data-dir", data_dir)?;
     let path = data_dir.display();
     let line = if data_dir::permit_bootstrap(data_dir, ignores_archive)? {
         format!("OK ({path} may take part in a new cluster; run init on every initial member)")

@@ -125,7 +125,7 @@ fn recovery_frames() -> Vec<(String, Frame)> {
         needed_bytes: 1 << 30,
         cluster: ClusterId(7),
         members: vec![Member::new(NodeId(1), "db1:8001")],
-        bump: 9,
+        bump: raft_kv_core::store::restore::Bump::ToClock(Revision(9)),
         source: ClusterId(6),
         source_members: addresses("db2"),
         abandoned: addresses("db3"),

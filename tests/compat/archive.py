@@ -218,7 +218,7 @@ class Archive:
             node = self.run.spawn("restored", self.node, "--id=1", "--cluster", address, "--data-dir", directory,
                                   "--certs-dir", self.store.certs, "--no-bootstrap")
             # The list names its revision, because leases go on to expire in the restored node.
-            items = {it["key"]: it for it in self.cli("list", "--revision", report["revision"], addresses=[address])}
+            items = {it["key"]: it for it in self.cli("list", addresses=[address])}
             kill(node)
             shutil.rmtree(directory)
             recorded = self.recorded(revision)

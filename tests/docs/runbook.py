@@ -168,6 +168,10 @@ def rehearse():
     run("Undo a wrong change")
     run("The quota")
 
+    Path("db5/lib").mkdir(parents=True)
+    run("Practise a restore")
+    shutil.rmtree("db5")
+
     lose_all_disks()
     run("Go back to an earlier state")
     nothing_is_lost()

@@ -4,7 +4,7 @@ use crate::auth::{self, PASSWORD, enable, ok};
 use crate::backup::{assert_fails, cli, items, offline, parse, restore_from, text};
 use crate::harness::{Cluster, CommandOutput, Node, WAIT_TIMEOUT, cli_command, wait_until};
 use crate::load::block_on;
-use raft_kv_backup::{Progress, REVISION_BUMP};
+use raft_kv_backup::Progress;
 use raft_kv_client::Client;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -156,8 +156,9 @@ fn archive_survives_crashes_and_restores_the_moment_before_a_delete() {
     restore_all(&mut cluster, &[&url]);
     assert_eq!(items(&cluster), latest);
     // A second restore of the old moment must not reuse the revisions of the first.
-    let again = restore_all(&mut cluster, &[&url, "--revision", lines[0][0]]);
-    assert_eq!(again["revision"], restored["revision"].as_u64().unwrap() + REVISION_BUMP);
+    let highest = set(&cluster, "ann/5", "not archived");
+    restore_all(&mut cluster, &[&url, "--revision", lines[0][0]]);
+    assert!(set(&cluster, "ann/5", "again").as_u64() > highest.as_u64());
 }
 
 #[test]

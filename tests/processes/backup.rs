@@ -3,7 +3,6 @@
 use crate::files::{contents, segments};
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, wait_until};
 use crate::load::{block_on, set};
-use raft_kv_backup::REVISION_BUMP;
 use raft_kv_client::Client;
 use raft_kv_core::api::Secret;
 use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
@@ -142,11 +141,14 @@ fn restored_cluster_has_the_keys_and_its_revisions_never_go_back() {
     let watch = cli(&new, &["watch", "later", "--from-revision", "8"]);
     assert!(watch.stderr.contains("compacted"), "{watch:?}");
     let written = parse(&cli(&new, &["set", "twice", "3", "--if-revision", "6"]));
-    assert_eq!(written["revision"], 7 + REVISION_BUMP);
+    assert!(written["revision"].as_u64().unwrap() > 1_000_000_000_000, "{written}");
 
     (1..=3).for_each(|id| new.kill(id));
     (1..=3).for_each(|id| new.start_node(id));
     assert_eq!(parse(&cli(&new, &["get", "twice"]))["value"], "3");
+
+    let again = parse(&cli(&restored(1, &file), &["set", "twice", "4"]));
+    assert!(again["revision"].as_u64() > written["revision"].as_u64(), "{again} {written}");
 }
 
 #[test]
@@ -339,7 +341,7 @@ fn straggler_from_an_earlier_restore_of_the_same_file_does_not_stop_the_majority
     (1..=3).for_each(|id| cluster.kill(id));
     cluster.start_node(3);
     for id in [1, 2] {
-        parse(&restore_from(&cluster, id, &[text(&file), "--replace"]));
+        parse(&restore_from(&cluster, id, &[text(&file), "--replace", "--discard-newer"]));
         cluster.start_node(id);
     }
     let majority = cluster.addresses()[..2].join(",");
@@ -347,8 +349,6 @@ fn straggler_from_an_earlier_restore_of_the_same_file_does_not_stop_the_majority
         cluster.cli([&["--cluster", &majority], arguments].concat()).code
     };
     assert_eq!(at_majority(&cluster, &["set", "second", "1"]), 0);
-    let (code, _, diagnostics) = cluster.wait_for_exit(3);
-    assert!(code == 9 && diagnostics.concat().contains("was replaced by"), "{diagnostics:?}");
     assert_eq!(at_majority(&cluster, &["set", "third", "1"]), 0);
     assert_eq!(at_majority(&cluster, &["get", "first"]), 3);
 }
@@ -488,7 +488,8 @@ fn replace_keeps_the_old_directory_and_spares_that_of_a_running_node() {
     fs::rename(cluster.data_dir(1), &disk).unwrap();
     std::os::unix::fs::symlink(&disk, cluster.data_dir(1)).unwrap();
     assert_fails(&restore_from(&cluster, 1, &["missing", "--replace"]), 1, "cannot read");
-    let restored = parse(&restore_from(&cluster, 1, &[text(&file), "--replace"]));
+    let restored =
+        parse(&restore_from(&cluster, 1, &[text(&file), "--replace", "--discard-newer"]));
     let old = parse(&offline(&["inspect", "--json", restored["moved"].as_str().unwrap()]));
     assert_eq!(old["keys"], 3);
     assert!(cluster.data_dir(1).is_symlink() && disk.join("member/identity").exists());

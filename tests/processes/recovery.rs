@@ -56,10 +56,15 @@ fn lose_disks(cluster: &mut Cluster, nodes: &[u64]) {
 }
 
 /// Restores `file` into node 1, as the only member of a new cluster.
-fn restore_alone(cluster: &Cluster, file: &Path) -> Command {
+fn restore_alone(cluster: &Cluster, file: &Path, flags: &[&str]) -> CommandOutput {
     let dir = cluster.data_dir(1);
     let target = ["--id=1", "--cluster", cluster.address(1), "--data-dir", text(&dir)];
-    parse(&offline(&[&["restore", "--json", "--replace", text(file)], &target[..]].concat()));
+    offline(&[&["restore", "--json", "--replace", text(file)], &target[..], flags].concat())
+}
+
+/// The command that starts that member.
+fn lone_node(cluster: &Cluster) -> Command {
+    let dir = cluster.data_dir(1);
     let mut command = node_command(1, cluster.address(1), &dir);
     command.arg("--certs-dir").arg(cluster.certs_dir());
     command
@@ -71,7 +76,9 @@ fn old_majority_stops_for_good_when_it_meets_the_restored_cluster() {
     let file = back_up(&cluster, "backup");
     cluster.kill(1);
     parse(&cli_at(&cluster, &[2, 3], &["set", "key", "only in the old cluster"]));
-    cluster.start_as(1, restore_alone(&cluster, &file));
+    // Without certificates, the restore cannot see that its source has a leader.
+    parse(&restore_alone(&cluster, &file, &["--replaces"]));
+    cluster.start_as(1, lone_node(&cluster));
     for id in [2, 3] {
         let (code, _, diagnostics) = cluster.wait_for_exit(id);
         let error = diagnostics.last().unwrap();
@@ -85,6 +92,22 @@ fn old_majority_stops_for_good_when_it_meets_the_restored_cluster() {
     assert!(contents(&cluster.data_dir(2)) == before);
     let kept = parse(&offline(&["inspect", "--json", text(&cluster.data_dir(2))]));
     assert_eq!(kept["revision"], 3);
+}
+
+#[test]
+fn lone_restore_needs_an_intent_and_cannot_replace_a_cluster_with_a_leader() {
+    let mut cluster = secured(3, 0);
+    let (file, certs) = (back_up(&cluster, "backup"), cluster.certs_dir());
+    cluster.kill(1);
+    parse(&cli_at(&cluster, &[2, 3], &["get", "key"]));
+    let before = contents(&cluster.data_dir(1));
+    let restore = |flag: &[&str]| {
+        restore_alone(&cluster, &file, &[&["--certs-dir", text(&certs)], flag].concat())
+    };
+    assert_fails(&restore(&[]), 9, "--replaces");
+    assert_fails(&restore(&["--replaces"]), 9, "still has a leader");
+    assert!(contents(&cluster.data_dir(1)) == before);
+    assert_eq!(parse(&restore(&["--copy"]))["intent"], "copy");
 }
 
 #[test]
@@ -114,7 +137,7 @@ fn restore_refuses_while_later_members_have_the_data() {
         let doctor = cli_at(&cluster, &[1], &["doctor"]).stdout;
         doctor.contains(&survivor) && !doctor.contains("raft-cli restore")
     });
-    assert_fails(&cli_at(&cluster, &[1], &["restore", text(&file)]), 9, &survivor);
+    assert_fails(&cli_at(&cluster, &[1], &["restore", text(&file), "--replaces"]), 9, &survivor);
     assert!(!cluster.data_dir(1).join("restore.upload").exists());
 }
 
@@ -198,13 +221,40 @@ fn data_of_another_cluster_is_shown_and_needs_a_flag() {
 }
 
 #[test]
-fn offline_restore_warns_of_later_entries_in_the_directory() {
+fn offline_restore_discards_later_writes_only_on_request() {
     let mut cluster = Cluster::start_with_size(1, 0);
     let file = back_up(&cluster, "backup");
-    parse(&cli(&cluster, &["set", "key", "later"]));
+    let replace = [text(&file), "--replace"];
+    // Neither the backup's record nor a restore is a write, whether or not its node has started.
+    for _ in 0..2 {
+        cluster.kill(1);
+        (0..2).for_each(|_| _ = parse(&restore_from(&cluster, 1, &replace)));
+        cluster.start_node(1);
+        cluster.wait_until_ready();
+    }
+    let revision = parse(&cli(&cluster, &["set", "key", "later"]))["revision"].take();
     cluster.kill(1);
-    let restored = parse(&restore_from(&cluster, 1, &[text(&file), "--replace"]));
-    assert!(restored["warnings"][0].to_string().contains("later writes"), "{restored}");
+    let before = contents(&cluster.data_dir(1));
+    assert_fails(&restore_from(&cluster, 1, &replace), 9, &format!("at revision {revision}"));
+    assert!(contents(&cluster.data_dir(1)) == before);
+    parse(&restore_from(&cluster, 1, &[text(&file), "--replace", "--discard-newer"]));
+}
+
+#[test]
+fn node_outside_the_new_cluster_is_emptied_only_by_set_aside() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let (file, dir, list) = (back_up(&cluster, "backup"), cluster.data_dir(1), cluster.list());
+    cluster.kill(1);
+    let before = contents(&dir);
+    let restore =
+        ["restore", "--json", text(&file), "--replace", "--id=4", "--data-dir", text(&dir)];
+    for members in [&["--cluster", &list][..], &["--keep-members"]] {
+        assert_fails(&offline(&[&restore[..], members].concat()), 2, "set-aside");
+    }
+    assert!(contents(&dir) == before);
+    let set_aside = || parse(&offline(&["set-aside", "--json", "--data-dir", text(&dir)]));
+    parse(&offline(&["inspect", "--json", set_aside()["moved"].as_str().unwrap()]));
+    assert!(set_aside()["moved"].is_null());
 }
 
 /// Flips a bit of `value` in the first log segment of `dir`.
@@ -219,6 +269,8 @@ fn corrupt_log(dir: &Path, value: &[u8]) {
 #[test]
 fn last_copy_is_salvaged_after_its_node_has_quarantined_it() {
     let mut cluster = secured(2, 0);
+    let early = back_up(&cluster, "early");
+    parse(&cli(&cluster, &["set", "key", "after the backup"]));
     for (key, value) in [("hit", "CORRUPTION"), ("after", "1"), ("last", "1")] {
         parse(&cli(&cluster, &["set", key, value]));
     }
@@ -232,6 +284,8 @@ fn last_copy_is_salvaged_after_its_node_has_quarantined_it() {
     let salvage = doctor.find("corrupt-* files on node 1").expect(&doctor);
     assert!(salvage < doctor.find("raft-cli restore").unwrap(), "{doctor}");
     assert_fails(&cli(&cluster, &["init"]), 2, "--salvage");
+    let refused = cli(&cluster, &["restore", text(&early)]);
+    assert_fails(&refused, 9, "--discard-newer");
 
     let export = |cluster: &Cluster, name: &str, flags: &[&str]| {
         let file = cluster.dir().join(name);
@@ -239,6 +293,7 @@ fn last_copy_is_salvaged_after_its_node_has_quarantined_it() {
     };
     cluster.kill(1);
     let before = contents(&dir);
+    assert_fails(&restore_from(&cluster, 1, &[text(&early), "--replace"]), 9, "source lacks");
     assert_fails(&export(&cluster, "first", &[]), 1, "--salvage");
     assert_eq!(parse(&export(&cluster, "first", &["--salvage"]))["keys"], 1);
     assert!(contents(&dir) == before);

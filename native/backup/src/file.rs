@@ -106,21 +106,20 @@ impl PartialBackup {
         self.commit(checked.checksum)
     }
 
-    /// Does as [`PartialBackup::finish`], but also decodes the file as a restore would.
+    /// Verifies and decodes the file as a restore would. [`PartialBackup::commit`] then keeps it.
     ///
     /// # Errors
     /// The file cannot be restored, or the disk fails.
-    pub fn finish_decoded(
-        mut self,
-        progress: &Progress,
-    ) -> Result<(Backup, Verified), BackupError> {
-        let decoded =
-            format::decode(&mut self.file, false, Scratch::new(Some(parent(&self.path))), progress);
-        let (backup, checksum) = decoded.map_err(|error| read_error(&self.path, &error))?;
-        Ok((backup, self.commit(checksum)?))
+    pub fn decode(&mut self, progress: &Progress) -> Result<(Backup, Checksum), BackupError> {
+        format::decode(&mut self.file, false, Scratch::new(Some(parent(&self.path))), progress)
+            .map_err(|error| read_error(&self.path, &error))
     }
 
-    fn commit(self, checksum: Checksum) -> Result<Verified, BackupError> {
+    /// Durably gives the file its final name. Its `checksum` must have been verified.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn commit(self, checksum: Checksum) -> Result<Verified, BackupError> {
         let failed = |error| write_error(&self.path, &error);
         self.file.sync_all().map_err(failed)?;
         let bytes = self.file.metadata().map_err(failed)?.len();

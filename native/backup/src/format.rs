@@ -56,7 +56,7 @@ impl Format {
         let failure = Failure::default();
         let (length, pieces) = match self {
             Self::RaftKv => raft_kv::encode(backup, &failure, on_measured),
-            Self::Etcd => etcd::encode(&backup.snapshot, &failure, on_measured),
+            Self::Etcd => etcd::encode(backup, &failure, on_measured),
         };
         failure.get().map_or(Ok(()), Err)?;
         let (remaining_bytes, hash) = (length + CHECKSUM_BYTES as u64, Context::new(&SHA256));

@@ -2,19 +2,15 @@
 
 use crate::content::Backup;
 use crate::format::Checksum;
-use raft_kv_core::api::{AuthChange, Caller, Command, Write};
 use raft_kv_core::archive::Lineage;
 use raft_kv_core::fencing::Succession;
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::raft::{Configuration, Member, SnapshotMeta};
+use raft_kv_core::store::restore::Bump;
 use raft_kv_core::time::UnixTime;
 use raft_kv_core::wal::Snapshot;
 use ring::digest::{Context, SHA256};
 use time::OffsetDateTime;
-
-/// What a restore adds to the revision by default. A cluster that accepts 100,000 writes per
-/// second needs 115 days to get that far.
-pub const REVISION_BUMP: u64 = 1_000_000_000_000;
 
 /// What each member of a restored cluster starts from.
 #[derive(Clone, Debug)]
@@ -28,17 +24,8 @@ pub struct NewCluster {
 }
 
 impl Backup {
-    /// Turns authentication off, and keeps the users and roles.
-    pub fn disable_auth(&mut self) {
-        let Snapshot { meta, store } = &mut self.snapshot;
-        let write = Write::Auth(AuthChange::Disable);
-        let command = Command::of(Caller::Node, None, write);
-        let (_, result) = store.apply(meta.last.index, store.last_command_time(), &command);
-        result.expect("a node may always turn authentication off");
-    }
-
     /// A new cluster with these `members`. `checksum` identifies the backup, `base` is the ID of
-    /// any cluster with the same initial addresses, and `bump` is added to the revision.
+    /// any cluster with the same initial addresses, and `bump` raises the revision.
     ///
     /// The ID and the snapshot depend only on the arguments, so nodes that are restored separately
     /// agree, and any difference in the arguments gives another cluster. Returns `None` if `bump`
@@ -48,7 +35,7 @@ impl Backup {
         checksum: Checksum,
         members: &[Member],
         base: ClusterId,
-        bump: u64,
+        bump: Bump,
     ) -> Option<NewCluster> {
         let id = base.restored(self.seed(checksum, members, bump));
         let mut cluster = self.into_cluster(id, members, bump)?;
@@ -57,11 +44,16 @@ impl Backup {
     }
 
     /// The argument of [`ClusterId::restored`] in [`Backup::restore`].
-    pub fn seed(&self, checksum: Checksum, members: &[Member], bump: u64) -> u32 {
+    pub fn seed(&self, checksum: Checksum, members: &[Member], bump: Bump) -> u32 {
         // Nodes that start from different states or members must not form one cluster.
         let mut hash = Context::new(&SHA256);
         hash.update(&checksum.0);
-        hash.update(&bump.to_le_bytes());
+        let (jumps, number) = match bump {
+            Bump::ToClock(after) => (true, after.0),
+            Bump::By(revisions) => (false, revisions),
+        };
+        hash.update(&number.to_le_bytes());
+        hash.update(&[u8::from(jumps)]);
         hash.update(&[u8::from(self.snapshot.store.auth().is_enabled())]);
         for Member { id, address, .. } in members {
             hash.update(format!("{id}={address},").as_bytes());
@@ -70,7 +62,7 @@ impl Backup {
     }
 
     /// Does as [`Backup::restore`], for a cluster whose ID is known.
-    pub fn into_cluster(self, id: ClusterId, members: &[Member], bump: u64) -> Option<NewCluster> {
+    pub fn into_cluster(self, id: ClusterId, members: &[Member], bump: Bump) -> Option<NewCluster> {
         let Snapshot { meta: old, store } = self.snapshot;
         let source = Lineage::of(&old.configuration, &store);
         let now = OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000;
@@ -79,7 +71,7 @@ impl Backup {
         let mut succession = Succession::new(now, addresses, source, &old.configuration);
         succession.add_predecessor(self.cluster);
 
-        let store = store.restored(bump, source.cluster)?;
+        let store = store.restored_with(bump, source.cluster)?;
         // The first leader records the incarnations, as in any new cluster. Fixed ones would let a
         // directory that is restored again pass for the one that has voted since.
         let unadmitted = members.iter().map(|member| Member::new(member.id, &member.address));
@@ -93,7 +85,7 @@ impl Backup {
     }
 
     /// The voters of the cluster that the backup was made from, sorted by ID. During a replacement,
-    /// those are the new ones. Empty for the data of etcd.
+    /// those are the new ones. Empty for a snapshot that etcd wrote.
     pub fn voters(&self) -> Vec<Member> {
         let configuration = &self.snapshot.meta.configuration;
         let members = configuration.members.values();

@@ -26,6 +26,11 @@ impl CliError {
         Self::Other { code: "invalid", message: message.into(), exit_code: EXIT_USAGE }
     }
 
+    /// The refusal to leave writes behind without `--discard-newer`.
+    pub(super) fn newer_data(message: String) -> Self {
+        Self::Other { code: "newer_data", message, exit_code: super::shared::EXIT_IDENTITY }
+    }
+
     /// The error with the code of `failure`, but with another `message`.
     pub(super) fn reworded(failure: &ClientError, message: String) -> Self {
         Self::Other { code: failure.code(), message, exit_code: exit_code(failure) }

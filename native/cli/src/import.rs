@@ -19,15 +19,18 @@ Examples:
   raft-cli import-etcd --endpoints localhost:2379 etcd.backup
   raft-cli import-etcd --endpoints https://etcd1:2379,https://etcd2:2379 \\
       --cacert ca.crt --cert client.crt --key client.key --user root etcd.backup
-Stop etcd's clients first: their later writes are not imported. The file is the one that etcdctl
-snapshot save writes, with keys, history, leases, users, passwords and roles. The check holds all
-keys in memory. Nothing changes in etcd. Then start a cluster with raft-kv restore.
+Stop etcd's clients first: the command fails if a key changes meanwhile. The file is the one that
+etcdctl snapshot save writes, with keys, history, leases, users, passwords and roles. The check
+holds all keys in memory. Nothing changes in etcd. Then start a cluster with raft-kv restore.
 --user names a user of etcd. --cluster and the TLS options for raft-kv do not apply.";
 
 #[derive(Args, Debug)]
 pub(super) struct ImportArgs {
     #[command(flatten)]
     etcd: EtcdArgs,
+    /// Keep the file even if etcd has accepted writes that it lacks
+    #[arg(long)]
+    discard_newer: bool,
     /// The backup file to write
     file: PathBuf,
 }
@@ -54,11 +57,18 @@ pub(super) async fn run(
         }
         Ok((file, etcd.revision().await.map_err(explain)?))
     };
-    let (file, latest) = until_interrupted(download).await?;
-    let (backup, Verified { bytes, checksum }) =
-        file.finish_decoded(&progress).map_err(file_error)?;
+    let (mut file, latest) = until_interrupted(download).await?;
+    let (backup, checksum) = file.decode(&progress).map_err(file_error)?;
     drop(progress);
     let Summary { revision, keys, leases, users, warnings, .. } = backup.summary();
+    if latest > revision.0 && !args.discard_newer {
+        return Err(CliError::newer_data(format!(
+            "etcd is already at revision {latest}, and its snapshot at revision {revision}, so no \
+             file was written; stop etcd's clients and import again (an expiring lease is a write \
+             too), or add --discard-newer"
+        )));
+    }
+    let Verified { bytes, checksum } = file.commit(checksum).map_err(file_error)?;
 
     let result = json!({
         "revision": revision,
@@ -79,8 +89,7 @@ pub(super) async fn run(
     warnings.iter().for_each(|warning| output.info(&format!("warning: {warning}")));
     if latest > revision.0 {
         output.info(&format!(
-            "warning: etcd is already at revision {latest}, and the file lacks those writes; to \
-             migrate, stop etcd's clients and import again"
+            "warning: etcd is already at revision {latest}, and the file lacks those writes"
         ));
     }
     Ok(())

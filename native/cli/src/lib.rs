@@ -39,6 +39,7 @@ mod output_file;
 mod past;
 mod purge;
 mod restore;
+mod restore_args;
 pub mod shared;
 mod status;
 mod survey;

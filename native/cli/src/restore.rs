@@ -7,18 +7,19 @@
 use super::error::CliError;
 use super::init::{NODE_TIMEOUT, POLL_INTERVAL, contact};
 use super::output::Output;
-use super::shared::{ArchiveArgs, EXIT_IDENTITY, MomentArgs, describe_source};
+use super::shared::{ArchiveArgs, EXIT_IDENTITY, MomentArgs, RevisionArgs, describe_source};
 use clap::Args;
 use futures_util::future::{join_all, try_join_all};
 use raft_kv_backup::archive::is_url;
-use raft_kv_backup::{Backup, Checksum, Format, Progress, REVISION_BUMP, file};
+use raft_kv_backup::{Backup, Checksum, Format, Progress, file};
 use raft_kv_client::{ClientError, ConnectOptions, Error, Monitor};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::health::list_nodes;
-use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId};
+use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
 use raft_kv_core::raft::Member;
 use raft_kv_core::replica::storage::free_bytes_needed;
 use raft_kv_core::request::Status;
+use raft_kv_core::store::restore::Bump;
 use raft_kv_core::telemetry::bundle::Diagnostics;
 use raft_kv_core::wal::{Snapshot, snapshot};
 use raft_kv_core::wire::{RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep};
@@ -63,10 +64,12 @@ pub(super) struct RestoreArgs {
     moment: MomentArgs,
     #[command(flatten)]
     archive: ArchiveArgs,
-    /// Add N to the revision and compact the history, as in raft-kv restore [default: 10^12, or a
-    /// multiple if the archive has such revisions]
-    #[arg(long, value_name = "N")]
-    bump_revision: Option<u64>,
+    #[command(flatten)]
+    revisions: RevisionArgs,
+    /// Restore although nodes have corrupt-* files, which may have writes that the source lacks.
+    /// The files are kept. --revision and --time imply this
+    #[arg(long)]
+    discard_newer: bool,
     /// Turn authentication off in the new cluster. Users and roles are kept
     #[arg(long)]
     disable_auth: bool,
@@ -93,7 +96,7 @@ struct Restore<'a> {
     checksum: Checksum,
     /// See [`RestorePlan::needed_bytes`].
     needed_bytes: u64,
-    bump: u64,
+    bump: Bump,
     /// The plan that the nodes have accepted, once they have.
     accepted: Option<RestorePlan>,
     /// The checksum of the file that each node has received.
@@ -101,6 +104,8 @@ struct Restore<'a> {
     /// Whether any node was told to restore.
     is_committed: bool,
     deadline: Instant,
+    /// The revision of the restored cluster, once it is known.
+    revision: Option<Revision>,
 }
 
 /// A node that has responded.
@@ -149,19 +154,16 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<(), CliError> {
     let progress = Progress::new(!output.json);
-    let (mut backup, checksum, default_bump) = read(&args, &progress).await?;
+    let (mut backup, checksum, floor) = read(&args, &progress).await?;
     progress.erase();
     output.info(&describe_source(&backup));
     if args.disable_auth {
-        backup.disable_auth();
+        backup.snapshot.store.disable_auth();
     }
     let summary = backup.summary();
-    let bump = args.bump_revision.unwrap_or(default_bump);
+    let bump = args.revisions.bump(floor);
     summary.warnings.iter().for_each(|warning| output.info(&format!("warning: {warning}")));
-    let trial = backup.clone().into_cluster(ClusterId::default(), &[], bump);
-    let revision = trial.map(|cluster| cluster.snapshot.store.revision()).ok_or_else(|| {
-        CliError::usage("the revision cannot be raised that far; give a smaller --bump-revision")
-    })?;
+    let revision = RevisionArgs::first_revision(&backup, bump).map_err(CliError::usage)?;
     let Snapshot { meta, store } = &backup.snapshot;
     let needed_bytes = snapshot::length(meta, store) + free_bytes_needed(store, 0);
     let mut restore = Restore {
@@ -178,17 +180,20 @@ pub(super) async fn run(
         uploaded: BTreeMap::new(),
         is_committed: false,
         deadline: Instant::now() + timeout,
+        revision,
     };
     restore.finish().await?;
     let is_changed = restore.is_committed;
     let is_accepted = restore.accepted.is_some();
+    let revision = restore.revision;
     drop(restore);
     let content = format!(
         "{} keys and {} users of revision {}",
         summary.keys, summary.users, summary.revision
     );
     let text = if is_changed {
-        format!("OK (restored {content}; the revision is now {revision})")
+        let now = revision.map(|revision| format!("; the revision is now {revision}"));
+        format!("OK (restored {content}{})", now.unwrap_or_default())
     } else if args.dry_run && is_accepted {
         format!("Dry run (would restore {content})")
     } else {
@@ -205,11 +210,11 @@ pub(super) async fn run(
     Ok(output.line(&json, &text)?)
 }
 
-/// Returns the state, what identifies it, and the default of `--bump-revision`.
+/// Returns the state, what identifies it, and the default of `--after-revision`.
 async fn read(
     args: &RestoreArgs,
     progress: &Progress,
-) -> Result<(Backup, Checksum, u64), CliError> {
+) -> Result<(Backup, Checksum, Revision), CliError> {
     let RestoreArgs { source, archive, .. } = args;
     let moment = args.moment.moment();
     let Some(url) = source.to_str().filter(|text| is_url(text)) else {
@@ -220,17 +225,17 @@ async fn read(
             ));
         }
         let (backup, verified) = file::read(source, false, progress)?;
-        return Ok((backup, verified.checksum, REVISION_BUMP));
+        return Ok((backup, verified.checksum, Revision(0)));
     };
     let restored =
         archive.open(url)?.restore(archive.timeline.as_deref(), moment, progress).await?;
-    let (checksum, bump) = (restored.checksum(), restored.revision_bump());
+    let (checksum, floor) = (restored.checksum(), restored.revision_floor());
     let backup = restored.into_backup().ok_or_else(|| CliError::Other {
         code: "version_mismatch",
         message: format!("this version cannot restore {url}; use the version that wrote it"),
         exit_code: EXIT_IDENTITY,
     })?;
-    Ok((backup, checksum, bump))
+    Ok((backup, checksum, floor))
 }
 
 impl<'a> Restore<'a> {
@@ -292,7 +297,16 @@ impl<'a> Restore<'a> {
         if !survivors.is_empty() {
             return Err(has_data(survivors));
         }
-        if with_data.iter().any(|node| node.is_working()) && (waiting.is_empty() || is_late) {
+        let working = with_data.iter().filter(|node| node.is_working());
+        let revision = working.map(|node| node.status.store.revision).max();
+        if revision.is_some() && (waiting.is_empty() || is_late) {
+            // A node has a leader a moment before it has jumped.
+            let is_ready = |node: &&Node| node.status.not_ready.is_empty();
+            if with_data.iter().any(is_ready) {
+                self.revision = revision;
+            } else if !is_late && self.is_committed {
+                return Err(Obstacle::Passing("no restored node is ready".to_owned()));
+            }
             return Ok(());
         }
         if needs_orders {
@@ -361,9 +375,16 @@ impl<'a> Restore<'a> {
         }
         let with_files = waiting.iter().filter(|node| node.diagnostics.has_quarantined_data);
         if let Some(nodes) = list_nodes(with_files.map(|node| node.status.node)) {
+            let risk = format!("the corrupt-* files on {nodes} may have newer data");
+            if !self.args.discard_newer && self.args.moment.moment().is_none() {
+                return Err(Obstacle::Final(CliError::newer_data(format!(
+                    "{risk}, so nothing was changed; see what raft-kv export --salvage rescues \
+                     from them, and restore that, or add --discard-newer"
+                ))));
+            }
             self.output.info(&format!(
-                "warning: the corrupt-* files on {nodes} may have newer data; they move to \
-                 before-restore-TIME, where raft-kv export --salvage can read them"
+                "warning: {risk}; they move to before-restore-TIME, where raft-kv export \
+                 --salvage can read them"
             ));
         }
         self.accepted = Some(plan.clone());

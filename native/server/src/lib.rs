@@ -71,11 +71,14 @@ pub use storage::system::process::ProcessMemory;
 
 /// Reads and prepares data directories from outside a node. These functions block.
 pub mod data_dir {
+    pub use crate::options::directory_path::check_path;
     pub use crate::storage::files::datadir::create_empty;
     pub use crate::storage::startup::bootstrap_marker::create as permit_bootstrap;
     pub use crate::storage::transfer::export::{Salvage, read, salvage};
     pub use crate::storage::transfer::import::{check_target, create};
-    pub use crate::storage::transfer::replace::{Occupant, move_aside, occupant, replace};
+    pub use crate::storage::transfer::replace::{
+        Comparison, Occupant, check_unused, compare, move_aside, occupant, replace,
+    };
 }
 
 /// What this repository's tests and fuzz targets need. It may change in any release.

@@ -7,6 +7,7 @@ use raft_kv_backup::{Backup, BackupError, Checksum, Progress, Size};
 use raft_kv_cli::shared::{ArchiveArgs, EXIT_IDENTITY, time_and_age};
 use raft_kv_core::api::Moment;
 use raft_kv_core::archive::Point;
+use raft_kv_core::id::Revision;
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::format_time;
 use serde_json::json;
@@ -50,8 +51,8 @@ pub(super) struct Archived {
     pub(super) backup: Backup,
     /// Identifies the state, as a checksum does a file.
     pub(super) checksum: Checksum,
-    /// The default for `--bump-revision`.
-    pub(super) bump: u64,
+    /// The default for `--after-revision`.
+    pub(super) floor: Revision,
     /// The flags that select this very state again.
     pub(super) flags: String,
     /// The time of its revision, and the timeline.
@@ -81,14 +82,14 @@ pub(super) fn read(
         _ => format!("--revision {revision}"),
     };
     flags += &format!(" --timeline {timeline}");
-    let (checksum, bump) = (restored.checksum(), restored.revision_bump());
+    let (checksum, floor) = (restored.checksum(), restored.revision_floor());
     let backup = restored.into_backup().ok_or_else(|| ExitError {
         exit: EXIT_IDENTITY,
         message: format!(
             "{url} has a state that this version cannot restore; use the version that wrote it"
         ),
     })?;
-    Ok(Archived { backup, checksum, bump, flags, time, timeline })
+    Ok(Archived { backup, checksum, floor, flags, time, timeline })
 }
 
 /// Lists the restorable periods. With `verify`, also replays them.

@@ -1,17 +1,15 @@
-//! The subcommands of `raft-kv` that work on files while no node runs: `export`, `restore` and
-//! `inspect`.
+//! The subcommands of `raft-kv` that work on files while no node runs: `export`, `inspect`,
+//! `set-aside` and [`restore`](super::restore).
 
 use super::archive;
-use super::restore_target::{Target, TargetArgs};
+use super::restore::{self, Restore};
 use crate::error::ExitError;
 use clap::{Args, Subcommand};
 use raft_kv_backup::archive::is_archive;
 use raft_kv_backup::file::{self, PartialBackup, Verified};
-use raft_kv_backup::{Backup, Format, Progress, REVISION_BUMP, Size, Source, Summary};
-use raft_kv_cli::shared::{ArchiveArgs, EXIT_IDENTITY, MomentArgs, describe_source, time_and_age};
-use raft_kv_core::id::{ClusterId, Index, NodeId};
-use raft_kv_net::clock::format_time;
-use raft_kv_server::data_dir::{self, Occupant};
+use raft_kv_backup::{Format, Progress, Size, Source, Summary};
+use raft_kv_cli::shared::{ArchiveArgs, MomentArgs};
+use raft_kv_server::data_dir;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -25,20 +23,12 @@ For a running cluster, use raft-cli backup or etcdctl snapshot save. Of several 
 export the one whose last entry has the highest term, and then the highest index (raft-kv inspect
 DIR). The source is not changed.";
 
-const RESTORE_EXAMPLES: &str = "\
+const SET_ASIDE_EXAMPLES: &str = "\
 Examples:
-  On each machine, with the same file and list, and its own --id:
-    raft-kv restore monday.backup --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data
-    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data --no-bootstrap
-  From an archive, first on one machine, and then with the flags that it prints on the others:
-    raft-kv restore s3://backups/db --time 2027-03-01T14:05:00Z --config node.toml
-  For a node that runs with etcd's flags, with the values of those flags:
-    raft-kv restore etcd.db --name db1 --initial-cluster db1=https://db1:2380,... --data-dir data
-  After members were replaced or added, with each node's own settings:
-    raft-kv restore rescue.backup --config node.toml --replace --keep-members
-The result is a new cluster. If it has an address of the old one, it stops all old members that it
-meets, so stop those first. At other addresses it is a copy, and the old cluster goes on.
-To replace one node of a working cluster, do not restore: start it with an empty directory.";
+  raft-kv set-aside --data-dir raft-data/node-4
+  raft-kv set-aside --config node.toml
+Nothing is deleted, and a directory without data is left as it is. Use it for a node that must get
+its data from a cluster, such as one that was not among the members of a restore.";
 
 const INSPECT_EXAMPLES: &str = "\
 Examples:
@@ -56,8 +46,18 @@ pub(crate) enum Command {
     Export(Export),
     /// Create one node's data directory for a new cluster from a backup, a snapshot of etcd or an
     /// archive
-    #[command(after_help = RESTORE_EXAMPLES)]
-    Restore(Restore),
+    #[command(after_help = restore::EXAMPLES)]
+    Restore(Box<Restore>),
+    /// Move a stopped node's data to DIR/before-restore-TIME, so that the node starts empty
+    #[command(after_help = SET_ASIDE_EXAMPLES)]
+    SetAside {
+        /// The data directory
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Verify and summarise a backup, a snapshot of etcd, an archive, or a stopped node's directory
     #[command(after_help = INSPECT_EXAMPLES)]
     Inspect {
@@ -123,39 +123,7 @@ pub(crate) struct HashCheck {
     /// Accept the file member/snap/db of a stopped etcd. It has no checksum, and can lack the last
     /// writes in etcd's WAL. A file with a wrong checksum is still refused
     #[arg(long)]
-    skip_hash_check: bool,
-}
-
-/// The arguments of `raft-kv restore`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Restore {
-    /// The backup, the snapshot of etcd, - for standard input, or the archive's URL; the same on
-    /// every node. An archive gives its latest state by default
-    source: PathBuf,
-    #[command(flatten)]
-    moment: MomentArgs,
-    #[command(flatten)]
-    archive: ArchiveArgs,
-    #[command(flatten)]
-    target: TargetArgs,
-    /// Add N to the revision and compact the history, so that clients never see the revision go
-    /// back; the same on every node. Double it each time that you restore the same file or an older
-    /// one again. 0 keeps the revision and the history, and is safe only if nothing was written
-    /// after the backup [default: 10^12, or a multiple if the archive has such revisions]
-    #[arg(long, value_name = "N")]
-    bump_revision: Option<u64>,
-    /// Turn authentication off in the new cluster, to replace a lost root password; the same on
-    /// every node. Users and roles are kept
-    #[arg(long)]
-    disable_auth: bool,
-    /// With --replace: accept the data of another cluster than the one in the directory
-    #[arg(long)]
-    other_cluster: bool,
-    #[command(flatten)]
-    check: HashCheck,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    pub(super) skip_hash_check: bool,
 }
 
 /// The result of a subcommand, for scripts and for people.
@@ -172,14 +140,18 @@ impl Command {
     /// # Errors
     /// A file or directory is unusable. No backup or data directory has then been completed.
     pub(crate) fn run(self) -> Result<(), ExitError> {
-        let (Self::Export(Export { json, .. })
-        | Self::Restore(Restore { json, .. })
-        | Self::Inspect { json, .. }) = self;
+        let json = match &self {
+            Self::Export(Export { json, .. })
+            | Self::SetAside { json, .. }
+            | Self::Inspect { json, .. } => *json,
+            Self::Restore(restore) => restore.json,
+        };
         let progress = Progress::new(!json);
         let is_piped = matches!(&self, Self::Export(it) if file::is_standard_stream(&it.file));
         let report = match self {
             Self::Export(arguments) => export(&arguments, &progress),
             Self::Restore(restore) => restore.run(&progress),
+            Self::SetAside { data_dir, .. } => set_aside(&data_dir),
             Self::Inspect { path, verify, archive, check, .. } => {
                 match archive::url(&archive, &path, None)? {
                     Some(url) => archive::inspect(url, &archive, verify, &progress),
@@ -329,185 +301,11 @@ fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report 
     report
 }
 
-impl Restore {
-    fn run(self, progress: &Progress) -> Result<Report, ExitError> {
-        let (source, moment) = (self.source, self.moment.moment());
-        let replace = self.target.replace;
-        let target = self.target.resolve()?;
-        let Target { id, data_dir, .. } = &target;
-        if !replace {
-            data_dir::check_target(data_dir)?;
-        }
-        let (mut backup, checksum, bump, archived) =
-            match archive::url(&self.archive, &source, moment)? {
-                Some(url) => {
-                    let archive::Archived { backup, checksum, bump, flags, time, timeline } =
-                        archive::read(url, &self.archive, moment, progress)?;
-                    (backup, checksum, bump, Some((flags, time, timeline)))
-                }
-                None => {
-                    let (backup, verified) =
-                        file::read(&source, self.check.skip_hash_check, progress)?;
-                    (backup, verified.checksum, REVISION_BUMP, None)
-                }
-            };
-        let bump_revision = self.bump_revision.unwrap_or(bump);
-        if !self.json {
-            progress.erase();
-            let _ = writeln!(io::stderr(), "{}", describe_source(&backup));
-        }
-        if self.disable_auth {
-            backup.disable_auth();
-        }
-        let Summary { revision: backup_revision, keys, leases, mut warnings, .. } =
-            backup.summary();
-        if let Some(occupant) = data_dir::occupant(data_dir) {
-            if !self.other_cluster {
-                check_same_cluster(&backup, &occupant)?;
-            }
-            warnings.extend(newer_data_warning(&backup, &occupant));
-        }
-        warnings.extend(target.membership_warning(&backup));
-        let (members, base) = target.members(&backup)?;
-        let restored = backup.restore(checksum, &members, base, bump_revision);
-        let restored = restored.ok_or_else(|| {
-            ExitError::usage(format!(
-                "revision {backup_revision} cannot be raised by {bump_revision}; give a smaller \
-                 --bump-revision"
-            ))
-        })?;
-        let cluster = restored.id;
-        let revision = restored.snapshot.store.revision();
-        let is_member = members.iter().any(|member| member.id == NodeId(*id));
-        let moved = if !is_member {
-            data_dir::move_aside(data_dir)?
-        } else if replace {
-            data_dir::replace(data_dir, restored, NodeId(*id), progress)?
-        } else {
-            data_dir::create(data_dir, restored, NodeId(*id), progress)?;
-            None
-        };
-        let moved = moved.map(|path| path.display().to_string());
-        let mut lines = Vec::from_iter(moved.iter().map(|it| format!("The old data is in {it}")));
-        if !is_member {
-            lines.push(format!("Node {id} is not an initial member; start it, and add it again"));
-            let json = json!({ "node": id, "moved": moved, "warnings": warnings });
-            return Ok(Report { json, lines, error: None });
-        }
-
-        let dir = data_dir.display();
-        let list = target.addresses.join(",");
-        let start = if target.runs_as_etcd {
-            format!("  raft-kv etcd --data-dir {dir}")
-        } else if target.keeps_members {
-            format!("  raft-kv --id {id} --data-dir {dir}")
-        } else {
-            format!("  raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap")
-        };
-        lines.extend([
-            format!("Restored {keys} keys and {leases} leases into {dir}"),
-            format!("  Cluster:     {cluster}, which must be the same on every node"),
-            format!("  Revision:    {revision} ({backup_revision} in the backup)"),
-        ]);
-        let mut json = json!({
-            "node": id,
-            "cluster": cluster,
-            "revision": revision,
-            "backup_revision": backup_revision,
-            "keys": keys,
-            "leases": leases,
-            "moved": moved,
-            "warnings": warnings,
-        });
-        let advice = if let Some((mut flags, time, timeline)) = archived {
-            flags += &format!(" --bump-revision {bump_revision}");
-            flags.extend(self.disable_auth.then_some(" --disable-auth"));
-            flags.extend(target.keeps_members.then_some(" --keep-members"));
-            lines.push(format!("  Last change: {}", time_and_age(time)));
-            (json["time"], json["timeline"]) = (json!(format_time(time)), json!(timeline));
-            json["flags"] = json!(flags);
-            format!("Restore the other nodes with {flags}")
-        } else {
-            format!(
-                "If you restore this file or an older one later, give a --bump-revision above the \
-                 highest revision that clients have seen by then (now {revision})."
-            )
-        };
-        let next =
-            "Stop any cluster that this replaces. Start the node with its usual options and:";
-        lines.extend([next.to_owned(), start, advice]);
-        Ok(Report { json, lines, error: None })
-    }
-}
-
-/// Refuses to put the data of an unrelated cluster in the place of the `occupant`'s. The data of
-/// etcd names no cluster, and passes.
-fn check_same_cluster(backup: &Backup, occupant: &Occupant) -> Result<(), ExitError> {
-    let source = backup.cluster;
-    let is_predecessor = occupant.succession.iter().any(|own| own.has_predecessor_like(source));
-    let is_related = source.has_same_addresses(occupant.cluster) || is_predecessor;
-    if is_related || source == ClusterId::default() || occupant.last.index == Index(0) {
-        return Ok(());
-    }
-    let message = format!(
-        "the directory has the data of cluster {}, and the source is from cluster {source}, which \
-         had other addresses; check the source, or add --other-cluster",
-        occupant.cluster
-    );
-    Err(ExitError { exit: EXIT_IDENTITY, message })
-}
-
-/// A warning if the files that the restore moves aside may have writes that `backup` lacks.
-fn newer_data_warning(backup: &Backup, occupant: &Occupant) -> Option<String> {
-    let old = occupant.last;
-    let source = backup.snapshot.meta.last;
-    // A later leader can have committed writes at lower indexes than the source's last (§5.4.1).
-    let is_later = (old.term, old.index) > (source.term, source.index);
-    if backup.cluster != ClusterId::default() && is_later {
-        return Some(format!(
-            "the old data ends at term {}, index {}, and the source at term {}, index {}, so the \
-             old data may have later writes; if you did not expect that, start no node, and \
-             compare the two with raft-kv inspect",
-            old.term, old.index, source.term, source.index
-        ));
-    }
-    if backup.cluster == ClusterId::default() && old.index > Index(0) {
-        return Some(
-            "the old data cannot be compared with a snapshot in etcd's format, and may have later \
-             writes; if you did not expect any, raft-kv inspect shows its revision"
-                .to_owned(),
-        );
-    }
-    occupant.has_quarantined_data.then(|| {
-        "the old data has corrupt-* files, which raft-kv export --salvage can still read".to_owned()
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use raft_kv_core::id::EntryId;
-    use raft_kv_core::wal::Snapshot;
-
-    #[test]
-    fn old_data_is_newer_if_its_last_entry_has_a_higher_term_or_then_a_higher_index() {
-        let mut snapshot = Snapshot::default();
-        snapshot.meta.last = EntryId::new(2, 20);
-        let backup = Backup::new(Source::DataDirectory, ClusterId(1), snapshot);
-        let cases = [(2, 20, false), (1, 30, false), (2, 21, true), (3, 19, true)];
-        for (term, index, is_newer) in cases {
-            let occupant = Occupant {
-                cluster: ClusterId(1),
-                incarnation: Default::default(),
-                last: EntryId::new(term, index),
-                succession: None,
-                has_quarantined_data: false,
-            };
-            assert_eq!(
-                newer_data_warning(&backup, &occupant).is_some(),
-                is_newer,
-                "{term} {index}"
-            );
-        }
-    }
+fn set_aside(dir: &Path) -> Result<Report, ExitError> {
+    let moved = data_dir::move_aside(dir)?.map(|path| path.display().to_string());
+    let line = match &moved {
+        Some(moved) => format!("The old data is in {moved}, and the node will start empty"),
+        None => format!("{} has no data; nothing was changed", dir.display()),
+    };
+    Ok(Report { json: json!({ "moved": moved }), lines: vec![line], error: None })
 }

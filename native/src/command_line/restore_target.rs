@@ -39,7 +39,7 @@ pub(super) struct TargetArgs {
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// If the directory has data, move that to DIR/before-restore-TIME once the source has been
-    /// read. With an --id beyond --cluster, do only that, so that the node can be added again
+    /// read. Fails if the data has writes that the source lacks; see --discard-newer
     #[arg(long)]
     pub(super) replace: bool,
 }
@@ -77,18 +77,20 @@ impl TargetArgs {
             (None, None, _) => unreachable!("clap requires --id"),
         };
         let nodes = addresses.len() as u64;
-        if id == 0 || (id > nodes && !self.replace && !self.keep_members) {
+        if id == 0 || (id > nodes && !self.keep_members) {
             return Err(ExitError::usage(format!(
                 "--id {id} is outside the list of {nodes} addresses; give a number from 1 to \
-                 {nodes}"
+                 {nodes}, or, to empty a node that will join later, run raft-kv set-aside"
             )));
         }
+        let data_dir = self.data_dir.unwrap_or_else(|| default_dir.into());
+        raft_kv_server::data_dir::check_path("--data-dir", &data_dir)?;
         Ok(Target {
             id,
             addresses,
             token: self.initial_cluster_token.filter(|token| token != DEFAULT_TOKEN),
             keeps_members: self.keep_members,
-            data_dir: self.data_dir.unwrap_or_else(|| default_dir.into()),
+            data_dir,
             runs_as_etcd: self.initial_cluster.is_some(),
         })
     }
@@ -99,7 +101,8 @@ impl Target {
     /// cluster's is derived.
     ///
     /// # Errors
-    /// The source's members are wanted, but it has none that fit the node's settings.
+    /// The source's members are wanted, but it has none that fit the node's settings, or this node
+    /// is not a voter.
     pub(super) fn members(&self, backup: &Backup) -> Result<(Vec<Member>, ClusterId), ExitError> {
         let listed = cluster_id(&self.addresses, self.token.as_ref());
         if !self.keeps_members {
@@ -114,6 +117,15 @@ impl Target {
                  the new members"
                     .to_owned(),
             ));
+        }
+        if voters.iter().all(|voter| voter.id.0 != self.id) {
+            let ids = Vec::from_iter(voters.iter().map(|voter| voter.id.to_string()));
+            return Err(ExitError::usage(format!(
+                "node {} was not among the source's voters ({}), so nothing was changed; check \
+                 --id, or empty this node with raft-kv set-aside, and add it after the restore",
+                self.id,
+                ids.join(", ")
+            )));
         }
         Ok((voters, backup.cluster))
     }

@@ -277,7 +277,9 @@ fn log_follows_wal_dir_through_a_conversion_a_move_and_a_restore() {
 
     fs::remove_dir_all(&first).unwrap();
     let mut restore = Command::new(binary("raft-kv"));
-    restore.args(["restore", text(&backup), "--replace"]).args(members.flags(1, &[1]));
+    restore
+        .args(["restore", text(&backup), "--replace", "--discard-newer"])
+        .args(members.flags(1, &[1]));
     assert_eq!(CommandOutput::run(&mut restore).code, 0);
     overwrite(&mut members, &second, "moved", "restored");
 }

@@ -9,7 +9,6 @@ use crate::content::Backup;
 use crate::error::{BackupError, ErrorKind};
 use crate::format::Checksum;
 use crate::progress::Progress;
-use crate::restore::REVISION_BUMP;
 use crate::scratch::Scratch;
 use futures_util::{Stream, StreamExt as _, stream};
 use raft_kv_core::api::Moment;
@@ -27,6 +26,9 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 /// How many objects are read ahead. Each takes up to about 8 MiB.
 const READ_AHEAD: usize = 12;
+
+/// See [`Restored::revision_floor`]. The clock of a revision jump passes this many in a second.
+const FLOOR_STEP: u64 = 1_000_000;
 
 /// A state from an archive.
 #[derive(Debug)]
@@ -141,11 +143,10 @@ impl Restored {
         Checksum(digest.as_ref().try_into().expect("32 bytes"))
     }
 
-    /// What a restore should add to the revision. It also clears what clusters that were restored
-    /// earlier have archived.
-    pub fn revision_bump(&self) -> u64 {
-        let ahead = self.highest_revision.0.saturating_sub(self.snapshot.store.revision().0);
-        ((ahead + REVISION_BUMP / 2) / REVISION_BUMP + 1).saturating_mul(REVISION_BUMP)
+    /// A revision that no timeline of the archive has exceeded. It is rounded up, so that nodes
+    /// that are restored one after the other nearly always agree while the archive grows.
+    pub fn revision_floor(&self) -> Revision {
+        Revision((self.highest_revision.0 / FLOOR_STEP + 1).saturating_mul(FLOOR_STEP))
     }
 
     /// The state as a backup, unless this version cannot start a cluster from it.

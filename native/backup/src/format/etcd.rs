@@ -53,6 +53,28 @@ struct Extension {
     /// The incarnation of the first cluster that had this data, by which an archive knows its own.
     #[prost(uint64, tag = "3")]
     first_cluster: u64,
+    /// The very cluster that wrote the file. Release 0.4 left it out.
+    #[prost(message, optional, tag = "4")]
+    origin: Option<Origin>,
+}
+
+/// What a restore needs to know about its source, in order to replace it.
+#[derive(Message)]
+struct Origin {
+    #[prost(uint64, tag = "1")]
+    cluster: u64,
+    #[prost(uint64, tag = "2")]
+    incarnation: u64,
+    #[prost(message, repeated, tag = "3")]
+    voters: Vec<Voter>,
+}
+
+#[derive(Message)]
+struct Voter {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(string, tag = "2")]
+    address: String,
 }
 
 /// Leaves out field 3, the remaining time, because a restored lease gets its whole time again.

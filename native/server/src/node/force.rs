@@ -17,11 +17,12 @@ use crate::storage::startup::labels::Labels;
 use crate::storage::startup::recovery::{self, Content};
 use crate::storage::transfer::{export, import, replace};
 use futures_util::future::join_all;
-use raft_kv_backup::{Checksum, REVISION_BUMP, numbered_members};
+use raft_kv_backup::{Checksum, numbered_members};
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::Configuration;
 use raft_kv_core::replica::storage::LOG_BYTES;
+use raft_kv_core::store::restore::Bump;
 use std::path::PathBuf;
 use tracing::warn;
 
@@ -76,7 +77,12 @@ pub(super) async fn new_cluster(
     let mut seed = Checksum([0; _]);
     seed.0[..8].copy_from_slice(&random()?.to_le_bytes());
     let restored = backup
-        .restore(seed, &numbered_members(&addresses), options.cluster_id(&addresses), REVISION_BUMP)
+        .restore(
+            seed,
+            &numbered_members(&addresses),
+            options.cluster_id(&addresses),
+            Bump::default(),
+        )
         .ok_or_else(|| NodeError::other("the revision is too high to be raised".to_owned()))?;
     let cluster = restored.id;
     let check_log = |wal_dir: &PathBuf| import::check_space(wal_dir, LOG_BYTES);

@@ -1,16 +1,17 @@
 //! Writes a store as a snapshot of etcd 3.5, which 3.4 can read and later releases upgrade.
 
 use super::{
-    AUTH_ENABLED, AUTH_REVISION, EXTENSION, Extension, FINISHED_COMPACTION, Lease, Role,
-    SCHEDULED_COMPACTION, User, bucket, revision_key,
+    AUTH_ENABLED, AUTH_REVISION, EXTENSION, Extension, FINISHED_COMPACTION, Lease, Origin, Role,
+    SCHEDULED_COMPACTION, User, Voter, bucket, revision_key,
 };
+use crate::content::Backup;
 use crate::etcd_messages::{key_value, permission_message};
 use crate::format::bbolt::{self, Bucket, Record};
 use crate::format::{Content, Failure};
 use prost::Message as _;
 use raft_kv_core::api::{Name, Permission};
 use raft_kv_core::archive::Lineage;
-use raft_kv_core::id::{Incarnation, LeaseId, Revision};
+use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::migration::{AuthTables, UserRecord};
 use raft_kv_core::wal::Snapshot;
@@ -20,14 +21,22 @@ use std::iter;
 
 /// Encodes a snapshot up to its checksum; see [`Format::encode`](crate::Format::encode).
 pub(crate) fn encode<'a>(
-    snapshot: &'a Snapshot,
+    backup: &'a Backup,
     failure: &Failure,
     on_measured: impl FnMut(usize),
 ) -> Content<'a> {
-    let nonce = random_bytes::<32>();
-    let Snapshot { meta, store } = snapshot;
-    let Lineage { first_cluster, .. } = Lineage::of(&meta.configuration, store);
-    bbolt::write(|| buckets(store, &nonce, first_cluster, failure.clone()), on_measured)
+    let Snapshot { meta, store } = &backup.snapshot;
+    let Lineage { cluster, first_cluster } = Lineage::of(&meta.configuration, store);
+    let voters = backup.voters().into_iter().map(|it| Voter { id: it.id.0, address: it.address });
+    let origin =
+        Origin { cluster: backup.cluster.0, incarnation: cluster.0, voters: voters.collect() };
+    let extension = Extension {
+        nonce: random_bytes::<32>().into(),
+        bcrypt_cost: store.auth().bcrypt_cost(),
+        first_cluster: first_cluster.0,
+        origin: Some(origin),
+    };
+    bbolt::write(|| buckets(store, &extension, failure.clone()), on_measured)
 }
 
 /// Names the users whose passwords etcd cannot verify, if there are any.
@@ -46,17 +55,15 @@ pub(crate) fn warning(store: &Store) -> Option<String> {
 
 pub(super) fn buckets<'a>(
     store: &'a Store,
-    nonce: &[u8],
-    first_cluster: Incarnation,
+    extension: &Extension,
     failure: Failure,
 ) -> Vec<Bucket<'a>> {
-    let AuthTables { token_key, revision, bcrypt_cost, users, roles } = store.auth().to_tables();
+    let AuthTables { token_key, revision, users, roles, .. } = store.auth().to_tables();
     let auth = [
         (AUTH_ENABLED.into(), vec![token_key.is_some().into()]),
         (AUTH_REVISION.into(), revision.to_be_bytes().into()),
     ];
-    let extension = Extension { nonce: nonce.into(), bcrypt_cost, first_cluster: first_cluster.0 };
-    let meta = meta(store.compact_revision(), &extension);
+    let meta = meta(store.compact_revision(), extension);
     vec![
         (bucket::KEYS, Box::new(changes(store, failure))),
         (bucket::LEASES, Box::new(store.granted_leases().map(lease))),

@@ -4,8 +4,8 @@
 //! cannot hold is left out with a warning, which can only narrow access.
 
 use super::{
-    AUTH_ENABLED, AUTH_REVISION, EXTENSION, Extension, FINISHED_COMPACTION, Lease, Role,
-    SCHEDULED_COMPACTION, STORAGE_VERSION, User, bucket, parse_revision_key,
+    AUTH_ENABLED, AUTH_REVISION, CONSISTENT_INDEX, EXTENSION, Extension, FINISHED_COMPACTION,
+    Lease, Role, SCHEDULED_COMPACTION, STORAGE_VERSION, User, bucket, parse_revision_key,
 };
 use crate::etcd_messages::permission;
 use crate::format::FormatError;
@@ -17,8 +17,8 @@ use prost::Message;
 use raft_kv_core::api::{Access, Item, NAME_BYTES_MAX, Name, Permission, ROOT, Secret};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
-use raft_kv_core::id::{ClusterId, EntryId, Incarnation, LeaseId, Revision};
-use raft_kv_core::raft::{Configuration, SnapshotMeta};
+use raft_kv_core::id::{ClusterId, EntryId, Incarnation, LeaseId, NodeId, Revision};
+use raft_kv_core::raft::{Configuration, Member, SnapshotMeta};
 use raft_kv_core::store::auth::migration::{AuthTables, UserRecord};
 use raft_kv_core::store::auth::{AUTH_BYTES_MAX, Auth};
 use raft_kv_core::store::restore::Import;
@@ -43,22 +43,40 @@ pub(crate) fn decode(
 ) -> Result<Backup, FormatError> {
     let mut decoder =
         Decoder { reader: Reader::open(file, length, progress)?, warnings: Vec::new() };
-    let (compacted, mut extension) = decoder.meta()?;
-    // A restore makes this the ancestor of the new cluster.
-    let cluster_incarnation = Incarnation(extension.as_ref().map_or(0, |it| it.first_cluster));
+    let Meta { compacted, applied, mut extension } = decoder.meta()?;
+    let ancestor = Incarnation(extension.as_ref().map_or(0, |it| it.first_cluster));
+    let origin = extension.as_mut().and_then(|it| it.origin.take());
     // An etcd that was restored from our snapshot passes the extension on, but adds members.
+    let mut members = 0;
     decoder.reader.scan(bucket::MEMBERS, |_, _| {
-        extension = None;
+        (extension, members) = (None, members + 1);
         Ok(())
     })?;
+    // etcd's restore writes one entry for each member. After any more, the data is etcd's own.
+    let origin = origin.filter(|_| members == 0 || applied <= members).unwrap_or_default();
     decoder.alarms()?;
     let auth = decoder.auth(extension)?;
-    let store = decoder.keys_and_leases(compacted, scratch)?.finish(auth);
+    let mut import = decoder.keys_and_leases(compacted, scratch)?;
+    import.set_ancestor(ancestor);
+    let store = import.finish(auth);
     let (last, time) = (EntryId::new(1, 1), store.last_command_time());
-    let configuration = Configuration { cluster_incarnation, ..Configuration::default() };
+    let voters = origin.voters.iter().map(|voter| Member::new(NodeId(voter.id), &voter.address));
+    let configuration = Configuration {
+        cluster_incarnation: Incarnation(origin.incarnation),
+        ..Configuration::initial(&Vec::from_iter(voters))
+    };
     let meta = SnapshotMeta { last, time, configuration };
-    let backup = Backup::new(Source::Etcd, ClusterId(0), Snapshot { meta, store });
+    let backup = Backup::new(Source::Etcd, ClusterId(origin.cluster), Snapshot { meta, store });
     Ok(Backup { created_at: 0, warnings: decoder.warnings, ..backup })
+}
+
+/// The content of the bucket `meta`.
+struct Meta {
+    compacted: Revision,
+    /// The last entry of etcd's log that the database includes.
+    applied: u64,
+    /// Present if the data comes from raft-kv.
+    extension: Option<Extension>,
 }
 
 struct Decoder<'a, F> {
@@ -67,9 +85,8 @@ struct Decoder<'a, F> {
 }
 
 impl<F: Read + Seek> Decoder<'_, F> {
-    /// Returns the compacted revision, and the extension if the data comes from raft-kv.
-    fn meta(&mut self) -> Result<(Revision, Option<Extension>), FormatError> {
-        let (mut compacted, mut extension) = (Revision(0), None);
+    fn meta(&mut self) -> Result<Meta, FormatError> {
+        let (mut compacted, mut applied, mut extension) = (Revision(0), 0, None);
         self.reader.scan(bucket::META, |key, value| {
             match &key[..] {
                 SCHEDULED_COMPACTION | FINISHED_COMPACTION => {
@@ -84,12 +101,13 @@ impl<F: Read + Seek> Decoder<'_, F> {
                         quote(&value)
                     )));
                 }
+                CONSISTENT_INDEX => applied = value[..].try_into().map_or(0, u64::from_be_bytes),
                 EXTENSION => extension = Some(parse(bucket::META, &value)?),
                 _ => {}
             }
             Ok(())
         })?;
-        Ok((compacted, extension))
+        Ok(Meta { compacted, applied, extension })
     }
 
     /// Alarms belong to members of the old cluster, so none is restored.

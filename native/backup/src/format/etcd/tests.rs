@@ -44,7 +44,7 @@ fn records(file: &[u8], bucket: &str) -> Vec<Record> {
 fn read_with(replaced: &[(&str, Vec<Record>)]) -> Result<Backup, FormatError> {
     let store = Store::default();
     let buckets = || {
-        let mut buckets = export::buckets(&store, &[], Default::default(), Default::default());
+        let mut buckets = export::buckets(&store, &Extension::default(), Default::default());
         for (name, records) in replaced {
             let bucket = buckets.iter_mut().find(|bucket| bucket.0 == *name).unwrap();
             bucket.1 = Box::new(records.iter().cloned());
@@ -210,4 +210,40 @@ fn only_a_cluster_that_has_been_in_etcd_changes_to_bcrypt() {
             assert_eq!(store.auth().bcrypt_cost(), cost);
         }
     }
+}
+
+#[test]
+fn snapshot_names_the_very_cluster_that_wrote_it_until_etcd_has_run_on_it() {
+    use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
+    use raft_kv_core::raft::{Configuration, Member};
+
+    let voters = [Member::new(NodeId(4), "drill:8001")];
+    let store = Store::default().restored(1, Incarnation(1)).unwrap();
+    let mut snapshot = raft_kv_core::wal::Snapshot { store, ..Default::default() };
+    snapshot.meta.configuration =
+        Configuration { cluster_incarnation: Incarnation(2), ..Configuration::initial(&voters) };
+    let drill = Backup::new(crate::Source::Cluster, ClusterId(9), snapshot);
+    let chunks = crate::Format::Etcd.encode(&drill, drop).unwrap();
+    let file = chunks.flat_map(|chunk| chunk.unwrap().0).collect::<Vec<u8>>();
+    let origin = |backup: Backup| {
+        assert_eq!(backup.snapshot.store.ancestor(), Some(Incarnation(1)));
+        (backup.cluster, backup.snapshot.meta.configuration.cluster_incarnation, backup.voters())
+    };
+    let known = (ClusterId(9), Incarnation(2), voters.to_vec());
+    assert_eq!(origin(read(&file, false).unwrap()), known);
+
+    let in_etcd = |applied: u64, origin| {
+        let extension = Extension { first_cluster: 1, origin, ..Extension::default() };
+        let meta = vec![
+            (CONSISTENT_INDEX.into(), applied.to_be_bytes().into()),
+            (EXTENSION.into(), extension.encode_to_vec()),
+        ];
+        let members = vec![("a".into(), "{}".into())];
+        read_with(&[(bucket::META, meta), (bucket::MEMBERS, members)]).unwrap()
+    };
+    let voter = || Voter { id: 4, address: "drill:8001".to_owned() };
+    let own = || Some(Origin { cluster: 9, incarnation: 2, voters: vec![voter()] });
+    assert_eq!(origin(in_etcd(1, own())), known);
+    assert_eq!(origin(in_etcd(2, own())), Default::default());
+    assert_eq!(origin(in_etcd(1, None)), Default::default());
 }

@@ -14,9 +14,10 @@ use crate::storage::startup::wal_dir;
 use crate::storage::system::limits::measure_disks;
 use crate::storage::system::old_copies::ETCD_FOLDER as KEPT;
 use crate::storage::transfer::import;
-use raft_kv_backup::{EtcdDirectory, EtcdMember, Progress, numbered_members};
+use raft_kv_backup::{Backup, EtcdDirectory, EtcdMember, Progress, file, numbered_members};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::replica::storage::LOG_BYTES;
+use raft_kv_core::store::restore::Bump;
 use raft_kv_net::address::{Addresses, Url};
 use std::path::Path;
 use std::sync::Arc;
@@ -84,7 +85,8 @@ pub(crate) fn convert(
         .map_err(|reason| refusal(root, &format!("its members are unusable ({reason})")))?;
     let summary = etcd.backup.summary();
     let members = numbered_members(&addresses);
-    let restored = etcd.backup.restore(etcd.checksum, &members, options.cluster_id(&addresses), 0);
+    let restored =
+        etcd.backup.restore(etcd.checksum, &members, options.cluster_id(&addresses), Bump::By(0));
     let cluster = restored.ok_or_else(|| refusal(root, "its revision is too high"))?;
     // An interrupted conversion may have left files, which this one replaces.
     let own_bytes = measure_disks(&files, 0).map_or(0, |space| space.own_bytes_min);
@@ -116,6 +118,21 @@ pub(crate) fn convert(
     }
     summary.warnings.iter().for_each(|warning| warn!("{warning}"));
     Ok(())
+}
+
+/// Reads the state in etcd's data directory `root`, and changes nothing.
+///
+/// # Errors
+/// Its database is missing or corrupt.
+pub(in crate::storage) fn read(root: &Path, progress: &Progress) -> Result<Backup, NodeError> {
+    let (snap, wal) = (member(root).join(SNAP), member(root).join(WAL));
+    let whole = EtcdDirectory::read(&snap, &wal, true);
+    whole.map(|etcd| Backup { warnings: Vec::new(), ..etcd.backup }).or_else(|reason| {
+        let (mut backup, _) = file::read(&snap.join("db"), true, progress)
+            .map_err(|error| NodeError::other(error.to_string()))?;
+        backup.warnings = vec![format!("only etcd's database was read, because {reason}")];
+        Ok(backup)
+    })
 }
 
 /// Whether `dir` has a node's files, other than those of an interrupted conversion.

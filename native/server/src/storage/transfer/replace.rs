@@ -13,11 +13,12 @@ use crate::storage::files::layout::{self, MEMBER, SNAP, WAL, member};
 use crate::storage::files::name::{IDENTITY, Name, own_files};
 use crate::storage::files::undo;
 use crate::storage::startup::bootstrap_marker::ARCHIVE;
+use crate::storage::startup::etcd_directory;
 use crate::storage::startup::recovery::{self, Content};
 use crate::storage::startup::{quarantine, replaced, succession, wal_dir};
 use crate::storage::system::old_copies::RESTORE_PREFIX;
-use crate::storage::transfer::import;
-use raft_kv_backup::{NewCluster, Progress};
+use crate::storage::transfer::{export, import};
+use raft_kv_backup::{Backup, NewCluster, NewerWrites, Progress};
 use raft_kv_core::fencing::Succession;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
 use raft_kv_net::clock::wall_time;
@@ -52,8 +53,6 @@ pub struct Occupant {
     pub last: EntryId,
     /// What its cluster has replaced, if that was restored.
     pub succession: Option<Succession>,
-    /// Whether it has `corrupt-*` files with a log or a snapshot.
-    pub has_quarantined_data: bool,
 }
 
 /// Describes the node that has used the data directory `path`. Returns `None` if there is none, or
@@ -66,7 +65,6 @@ pub fn occupant(path: &Path) -> Option<Occupant> {
         incarnation: Incarnation::UNKNOWN,
         last: EntryId::default(),
         succession: succession::read(path, cluster),
-        has_quarantined_data: quarantine::has_data(path),
     };
     if let Content::Intact(recovered) = &inspected.content {
         let durable = &recovered.durable;
@@ -80,6 +78,62 @@ pub fn occupant(path: &Path) -> Option<Occupant> {
         }
     }
     Some(occupant)
+}
+
+/// What a directory has that a restore into it would set aside.
+#[derive(Debug, Default)]
+pub struct Comparison {
+    /// The writes that the restore's source lacks, if any.
+    pub newer: Option<NewerWrites>,
+    /// Which of its data could not be compared, and why.
+    pub warnings: Vec<String>,
+}
+
+/// Checks that no node runs on the data directory `path`, which need not exist.
+///
+/// # Errors
+/// It is in use, or is not a directory.
+pub fn check_unused(path: &Path) -> Result<(), NodeError> {
+    if path.exists() { DataDir::lock(path).map(drop) } else { Ok(()) }
+}
+
+/// Compares all that can be read in the data directory `path` with `source`: etcd's files, or a
+/// node's own and its quarantined ones, each up to any corruption. Holds one state at a time.
+pub fn compare(path: &Path, source: &Backup, progress: &Progress) -> Comparison {
+    let mut comparison = Comparison::default();
+    let mut judge = |read: Result<&Backup, &NodeError>| match read {
+        Ok(old) => {
+            let newer = old.writes_missing_in(source);
+            if newer.is_none() {
+                let partly = |warning| format!("the old data may have more writes: {warning}");
+                comparison.warnings.extend(old.warnings.iter().map(partly));
+            }
+            comparison.newer = comparison.newer.take().or(newer);
+        }
+        Err(error) => comparison.warnings.push(format!(
+            "the old data is kept, but could not be compared with the source: {}",
+            error.message
+        )),
+    };
+    if import::check_target(path).is_ok() {
+        return comparison;
+    }
+    if etcd_directory::needs_conversion(path) {
+        judge(etcd_directory::read(path, progress).as_ref());
+        return comparison;
+    }
+    let is_unstarted = |content: &Content| matches!(content, Content::Intact(recovered) if recovered.identity.starts == 0);
+    // Whatever a restore has put there is still in its source.
+    let has_nothing_new = recovery::inspect(path).is_ok_and(|inspected| {
+        inspected.has_no_log() || (import::is_restored(path) && is_unstarted(&inspected.content))
+    });
+    if !has_nothing_new {
+        judge(export::read(path, true, progress).as_ref().map(|(_, old)| old));
+    }
+    if quarantine::has_data(path) {
+        judge(export::salvage(path, true, progress).as_ref().map(|salvage| &salvage.backup));
+    }
+    comparison
 }
 
 /// Does as [`create`](import::create), but moves any data in `path` [aside](move_aside). Returns

@@ -82,13 +82,13 @@ fn restore_file(
     if verified.checksum.0[..] != order.checksum[..] {
         return Err(failed("another restore has replaced the uploaded file"));
     }
+    let revision = backup.snapshot.store.revision();
     let RestorePlan { cluster: id, members, bump, .. } = &order.plan;
     let cluster = backup.into_cluster(*id, members, *bump);
     let cluster = cluster.ok_or_else(|| failed("the revision cannot be raised that far"))?;
     let keys = cluster.snapshot.store.len();
-    let revision = cluster.snapshot.store.revision();
     let aside = replace::replace(dir, cluster, options.id, progress)?;
-    info!("restored {keys} keys at revision {revision}, as a member of cluster {id}");
+    info!("restored {keys} keys of revision {revision}, as a member of cluster {id}");
     if let Some(aside) = aside.filter(|aside| !replace::delete_if_empty(aside)) {
         info!("the earlier files are kept in {}", aside.display());
     }

@@ -1,0 +1,203 @@
+//! `raft-kv restore`: creates one node's data directory for a new cluster.
+//!
+//! Every check precedes the first change, so a refusal leaves the directory as it was.
+
+use super::archive;
+use super::offline::{HashCheck, Report};
+use super::restore_target::{Target, TargetArgs};
+use crate::error::ExitError;
+use clap::Args;
+use raft_kv_backup::{Backup, Progress, Summary, file};
+use raft_kv_cli::shared::{
+    ArchiveArgs, EXIT_IDENTITY, MomentArgs, RevisionArgs, describe_source, time_and_age,
+};
+use raft_kv_core::id::{ClusterId, Index, NodeId, Revision};
+use raft_kv_net::clock::format_time;
+use raft_kv_server::data_dir::{self, Comparison, Occupant};
+use serde_json::json;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  On each machine, with the same file and list, and its own --id:
+    raft-kv restore monday.backup --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data
+    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data --no-bootstrap
+  From an archive, first on one machine, and then with the flags that it prints on the others:
+    raft-kv restore s3://backups/db --time 2027-03-01T14:05:00Z --config node.toml
+  For a node that runs with etcd's flags, with the values of those flags:
+    raft-kv restore etcd.db --name db1 --initial-cluster db1=https://db1:2380,... --data-dir data
+  After members were replaced or added, with each node's own settings:
+    raft-kv restore rescue.backup --config node.toml --replace --keep-members
+The result is a new cluster. If it has an address of the old one, it stops all old members that it
+meets, so stop those first. At other addresses it is a copy, and the old cluster goes on.
+To replace one node of a working cluster, do not restore: start it with an empty directory.";
+
+/// The arguments of `raft-kv restore`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Restore {
+    /// The backup, the snapshot of etcd, - for standard input, or the archive's URL; the same on
+    /// every node. An archive gives its latest state by default
+    source: PathBuf,
+    #[command(flatten)]
+    moment: MomentArgs,
+    #[command(flatten)]
+    archive: ArchiveArgs,
+    #[command(flatten)]
+    target: TargetArgs,
+    /// With --replace: go on even if the directory has writes that the source lacks. --revision,
+    /// --time and, for another cluster's data, --other-cluster imply this
+    #[arg(long)]
+    discard_newer: bool,
+    /// With --replace: accept the data of another cluster than the one in the directory
+    #[arg(long)]
+    other_cluster: bool,
+    #[command(flatten)]
+    revisions: RevisionArgs,
+    /// Turn authentication off in the new cluster, to replace a lost root password; the same on
+    /// every node. Users and roles are kept
+    #[arg(long)]
+    disable_auth: bool,
+    #[command(flatten)]
+    check: HashCheck,
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+impl Restore {
+    pub(super) fn run(&self, progress: &Progress) -> Result<Report, ExitError> {
+        let (source, moment) = (&self.source, self.moment.moment());
+        let target = self.target.clone().resolve()?;
+        let Target { id, data_dir, .. } = &target;
+        if !self.target.replace {
+            data_dir::check_target(data_dir)?;
+        }
+        data_dir::check_unused(data_dir)?;
+        let (mut backup, checksum, floor, archived) =
+            match archive::url(&self.archive, source, moment)? {
+                Some(url) => {
+                    let archive::Archived { backup, checksum, floor, flags, time, timeline } =
+                        archive::read(url, &self.archive, moment, progress)?;
+                    (backup, checksum, floor, Some((flags, time, timeline)))
+                }
+                None => {
+                    let (backup, verified) =
+                        file::read(source, self.check.skip_hash_check, progress)?;
+                    (backup, verified.checksum, Revision(0), None)
+                }
+            };
+        if !self.json {
+            progress.erase();
+            let _ = writeln!(io::stderr(), "{}", describe_source(&backup));
+        }
+        let Summary { revision: backup_revision, keys, leases, mut warnings, .. } =
+            backup.summary();
+        let (members, base) = target.members(&backup)?;
+        let bump = self.revisions.bump(floor);
+        let revision = RevisionArgs::first_revision(&backup, bump).map_err(ExitError::usage)?;
+        warnings.extend(self.check_old_data(data_dir, &backup, progress)?);
+        warnings.extend(target.membership_warning(&backup));
+
+        if self.disable_auth {
+            backup.snapshot.store.disable_auth();
+        }
+        let restored = backup.restore(checksum, &members, base, bump);
+        let restored = restored.expect("the bump has been checked");
+        let cluster = restored.id;
+        let moved = if self.target.replace {
+            data_dir::replace(data_dir, restored, NodeId(*id), progress)?
+        } else {
+            data_dir::create(data_dir, restored, NodeId(*id), progress)?;
+            None
+        };
+
+        let moved = moved.map(|path| path.display().to_string());
+        let mut lines = Vec::from_iter(moved.iter().map(|it| format!("The old data is in {it}")));
+        let first = revision.map_or("set by the leader's clock".to_owned(), |it| it.to_string());
+        lines.extend([
+            format!("Restored {keys} keys and {leases} leases into {}", data_dir.display()),
+            format!("  Cluster:     {cluster}, which must be the same on every node"),
+            format!("  Revision:    {first} ({backup_revision} in the backup)"),
+        ]);
+        let mut json = json!({
+            "node": id,
+            "cluster": cluster,
+            "revision": revision,
+            "backup_revision": backup_revision,
+            "keys": keys,
+            "leases": leases,
+            "moved": moved,
+            "warnings": warnings,
+        });
+        let advice = archived.map(|(mut flags, time, timeline)| {
+            flags += &format!(" {}", RevisionArgs::flag(bump));
+            flags.extend(self.disable_auth.then_some(" --disable-auth"));
+            flags.extend(target.keeps_members.then_some(" --keep-members"));
+            lines.push(format!("  Last change: {}", time_and_age(time)));
+            (json["time"], json["timeline"]) = (json!(format_time(time)), json!(timeline));
+            json["flags"] = json!(flags);
+            format!("Restore the other nodes with {flags}")
+        });
+        lines.push("Start the node with its usual options and:".to_owned());
+        lines.push(format!("  {}", start_command(&target)));
+        lines.extend(advice);
+        Ok(Report { json, lines, error: None })
+    }
+
+    /// Refuses to set aside data in `dir` that the flags do not give up. Returns warnings.
+    fn check_old_data(
+        &self,
+        dir: &Path,
+        backup: &Backup,
+        progress: &Progress,
+    ) -> Result<Vec<String>, ExitError> {
+        if let Some(occupant) = data_dir::occupant(dir).filter(|it| is_unrelated(backup, it)) {
+            if self.other_cluster {
+                return Ok(Vec::new());
+            }
+            return Err(refusal(format!(
+                "the directory has the data of cluster {}, and the source is from cluster {}, \
+                 which had other addresses; check the source, or add --other-cluster",
+                occupant.cluster, backup.cluster
+            )));
+        }
+        if self.discard_newer || self.moment.moment().is_some() {
+            return Ok(Vec::new());
+        }
+        let Comparison { newer, warnings } = data_dir::compare(dir, backup, progress);
+        newer.map_or(Ok(warnings), |newer| {
+            Err(refusal(format!(
+                "{} {newer}, so nothing was changed; to keep them, restore a file from raft-kv \
+                 export --salvage of this directory (for etcd's, a newer snapshot), and to give \
+                 them up, add --discard-newer",
+                dir.display()
+            )))
+        })
+    }
+}
+
+/// Whether `backup` is known to be from a cluster that has nothing to do with the `occupant`'s. The
+/// data of etcd names no cluster.
+fn is_unrelated(backup: &Backup, occupant: &Occupant) -> bool {
+    let source = backup.cluster;
+    let is_predecessor = occupant.succession.iter().any(|own| own.has_predecessor_like(source));
+    let is_related = source.has_same_addresses(occupant.cluster) || is_predecessor;
+    !is_related && source != ClusterId::default() && occupant.last.index > Index(0)
+}
+
+fn start_command(target: &Target) -> String {
+    let (id, dir) = (target.id, target.data_dir.display());
+    if target.runs_as_etcd {
+        format!("raft-kv etcd --data-dir {dir}")
+    } else if target.keeps_members {
+        format!("raft-kv --id {id} --data-dir {dir}")
+    } else {
+        let list = target.addresses.join(",");
+        format!("raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap")
+    }
+}
+
+fn refusal(message: String) -> ExitError {
+    ExitError { exit: EXIT_IDENTITY, message }
+}
