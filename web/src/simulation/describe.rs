@@ -178,7 +178,8 @@ fn event_kind(event: &Event, was_leader: bool) -> EventKind {
         | Event::MemberLost { .. }
         | Event::QuorumLost { .. }
         | Event::DiskFull { .. }
-        | Event::Superseded { .. }
+        | Event::Confirmed
+        | Event::HoldsLostWrites { .. }
         | Event::StateDiffers { .. }
         | Event::Diverged { .. }
         | Event::ForeignLeader { .. } => EventKind::Members,

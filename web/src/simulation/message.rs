@@ -74,6 +74,7 @@ pub fn classify(sim: &Sim, flight: &Flight) -> (MessageKind, Option<bool>, Term)
             | PeerBody::Quota(_)
             | PeerBody::Repair(_)
             | PeerBody::Speed(_)
+            | PeerBody::Testimony(_)
             | PeerBody::StateCheck(_) => None,
         },
     };
