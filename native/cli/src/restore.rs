@@ -7,13 +7,16 @@
 use super::error::CliError;
 use super::init::{NODE_TIMEOUT, POLL_INTERVAL, contact};
 use super::output::Output;
-use super::shared::{ArchiveArgs, EXIT_IDENTITY, MomentArgs, RevisionArgs, describe_source};
+use super::shared::{
+    ArchiveArgs, EXIT_IDENTITY, IntentArgs, MomentArgs, RevisionArgs, describe_source,
+};
 use clap::Args;
 use futures_util::future::{join_all, try_join_all};
 use raft_kv_backup::archive::is_url;
 use raft_kv_backup::{Backup, Checksum, Format, Progress, file};
 use raft_kv_client::{ClientError, ConnectOptions, Error, Monitor};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::fencing::Intent;
 use raft_kv_core::health::list_nodes;
 use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
 use raft_kv_core::raft::Member;
@@ -65,6 +68,8 @@ pub(super) struct RestoreArgs {
     #[command(flatten)]
     archive: ArchiveArgs,
     #[command(flatten)]
+    intent: IntentArgs,
+    #[command(flatten)]
     revisions: RevisionArgs,
     /// Restore although nodes have corrupt-* files, which may have writes that the source lacks.
     /// The files are kept. --revision and --time imply this
@@ -106,6 +111,8 @@ struct Restore<'a> {
     deadline: Instant,
     /// The revision of the restored cluster, once it is known.
     revision: Option<Revision>,
+    /// What the restore means for the source, once the nodes have told their addresses.
+    intent: Option<Intent>,
 }
 
 /// A node that has responded.
@@ -181,11 +188,12 @@ pub(super) async fn run(
         is_committed: false,
         deadline: Instant::now() + timeout,
         revision,
+        intent: None,
     };
     restore.finish().await?;
     let is_changed = restore.is_committed;
     let is_accepted = restore.accepted.is_some();
-    let revision = restore.revision;
+    let (revision, intent) = (restore.revision, restore.intent);
     drop(restore);
     let content = format!(
         "{} keys and {} users of revision {}",
@@ -201,6 +209,7 @@ pub(super) async fn run(
     };
     let json = json!({
         "restored": is_changed,
+        "intent": intent,
         "keys": summary.keys,
         "revision": revision,
         "backup_revision": summary.revision,
@@ -284,6 +293,7 @@ impl<'a> Restore<'a> {
         }
         let nodes = looks.into_iter().collect::<Result<Vec<Node>, ClientError>>()?;
         let plan = self.plan(&nodes)?;
+        self.intent = Some(plan.intent);
         let (waiting, with_data): (Vec<&Node>, Vec<&Node>) =
             nodes.iter().partition(|node| node.status.last_index == Index(0));
         // A majority elects a leader, which resyncs the other nodes. An order would race with that.
@@ -338,14 +348,18 @@ impl<'a> Restore<'a> {
                 twice.id
             )));
         }
-        let seed = self.backup.seed(self.checksum, &members, self.bump);
-        let source_members = self.backup.snapshot.meta.configuration.members.values();
+        let intent = self.args.intent.intent(&self.backup, &members).map_err(|message| {
+            let (code, exit_code) = ("intent_unclear", EXIT_IDENTITY);
+            Obstacle::Final(CliError::Other { code, message, exit_code })
+        })?;
+        let seed = self.backup.seed(self.checksum, &members, self.bump, intent);
         Ok(RestorePlan {
             cluster: nodes.first().map(|node| node.cluster).unwrap_or_default().restored(seed),
             members,
             bump: self.bump,
+            intent,
             source: self.backup.cluster,
-            source_members: source_members.map(|member| member.address.clone()).collect(),
+            source_members: self.backup.succession(intent).source_addresses,
             abandoned: self.args.without.iter().map(|address| address.0.clone()).collect(),
             needed_bytes: self.needed_bytes,
         })
@@ -359,6 +373,7 @@ impl<'a> Restore<'a> {
         self.take_step(waiting, |_| RestoreStep::Check(Box::new(plan.clone()))).await?;
         let members = plan.members.iter().map(|member| name(member.id, &member.address));
         self.output.info(&format!("Target: {}", Vec::from_iter(members).join(", ")));
+        self.output.info(&format!("Intent: {}", IntentArgs::describe(plan.intent, &self.backup)));
         if is_from_other_addresses(plan) {
             self.output.info("warning: the source is from a cluster that had other addresses");
         }

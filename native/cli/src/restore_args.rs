@@ -1,8 +1,69 @@
 //! The flags that `raft-cli restore` and `raft-kv restore` have in common.
 
 use raft_kv_backup::Backup;
+use raft_kv_core::fencing::Intent;
 use raft_kv_core::id::{Incarnation, Revision};
+use raft_kv_core::raft::Member;
 use raft_kv_core::store::restore::Bump;
+
+/// The flags that say what a restore means for the cluster that the data came from.
+#[derive(Clone, Copy, Debug, clap::Args)]
+#[group(id = "intent", multiple = false)]
+pub struct IntentArgs {
+    /// The new cluster replaces its source, whose members stop when they meet it; the same on every
+    /// node. Fails while the source has a leader [default if the new cluster has a majority of the
+    /// addresses of the source's voters]
+    #[arg(long)]
+    replaces: bool,
+    /// The new cluster is an independent copy, as in a drill, and never stops a node; the same on
+    /// every node [default if it has none of those addresses]
+    #[arg(long)]
+    copy: bool,
+}
+
+impl IntentArgs {
+    /// The intent that a flag states, if one is given.
+    pub fn stated(self) -> Option<Intent> {
+        self.replaces.then_some(Intent::Replacement).or(self.copy.then_some(Intent::Copy))
+    }
+
+    /// The intent of restoring `backup` as a cluster with these `members`.
+    ///
+    /// # Errors
+    /// The message if neither a flag nor the addresses tell.
+    pub fn intent(self, backup: &Backup, members: &[Member]) -> Result<Intent, String> {
+        self.stated().or_else(|| backup.implied_intent(members)).ok_or_else(|| {
+            let voters = backup.voters();
+            let addresses = voters.iter().map(|voter| voter.address.escape_debug().to_string());
+            format!(
+                "the new cluster has some of the source's addresses ({}), but no majority, so \
+                 nothing was changed; add --replaces if the source is lost and its members must \
+                 stop, or --copy if it goes on; to repair one node of a working cluster, do not \
+                 restore, but start it with an empty data directory",
+                Vec::from_iter(addresses).join(", ")
+            )
+        })
+    }
+
+    /// The flag that states `intent`.
+    pub fn flag(intent: Intent) -> &'static str {
+        match intent {
+            Intent::Replacement => "--replaces",
+            Intent::Copy => "--copy",
+        }
+    }
+
+    /// Names `intent`, and says what it means for the source of `backup`.
+    pub fn describe(intent: Intent, backup: &Backup) -> &'static str {
+        match intent {
+            Intent::Copy => "copy, which stops no node of its source",
+            Intent::Replacement if backup.succession(intent).source == Incarnation::UNKNOWN => {
+                "replacement of a cluster that the data does not name, so stop its nodes yourself"
+            }
+            Intent::Replacement => "replacement, which stops each node of its source that it meets",
+        }
+    }
+}
 
 /// The flags that say how a restore raises the revision.
 #[derive(Clone, Copy, Debug, clap::Args)]

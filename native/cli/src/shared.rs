@@ -9,7 +9,7 @@ use raft_kv_net::clock::{format_time, parse_time, wall_time};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use crate::restore_args::RevisionArgs;
+pub use crate::restore_args::{IntentArgs, RevisionArgs};
 
 /// Exit code for errors without a more specific code.
 pub const EXIT_OTHER: u8 = 1;

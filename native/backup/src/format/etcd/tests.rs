@@ -223,7 +223,7 @@ fn snapshot_names_the_very_cluster_that_wrote_it_until_etcd_has_run_on_it() {
     snapshot.meta.configuration =
         Configuration { cluster_incarnation: Incarnation(2), ..Configuration::initial(&voters) };
     let drill = Backup::new(crate::Source::Cluster, ClusterId(9), snapshot);
-    let chunks = crate::Format::Etcd.encode(&drill, drop).unwrap();
+    let chunks = Format::Etcd.encode(&drill, drop).unwrap();
     let file = chunks.flat_map(|chunk| chunk.unwrap().0).collect::<Vec<u8>>();
     let origin = |backup: Backup| {
         assert_eq!(backup.snapshot.store.ancestor(), Some(Incarnation(1)));
