@@ -7,6 +7,7 @@ mod etcd;
 mod offline;
 mod ports;
 mod restore;
+mod restore_source;
 mod restore_target;
 mod retention;
 mod sources;

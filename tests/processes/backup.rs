@@ -341,7 +341,9 @@ fn straggler_from_an_earlier_restore_of_the_same_file_does_not_stop_the_majority
     (1..=3).for_each(|id| cluster.kill(id));
     cluster.start_node(3);
     for id in [1, 2] {
-        parse(&restore_from(&cluster, id, &[text(&file), "--replace", "--discard-newer"]));
+        let flags = [text(&file), "--replace", "--discard-newer"];
+        let warnings = parse(&restore_from(&cluster, id, &flags))["warnings"].to_string();
+        assert!(warnings.contains("does not stop"), "{warnings}");
         cluster.start_node(id);
     }
     let majority = cluster.addresses()[..2].join(",");

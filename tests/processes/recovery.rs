@@ -71,14 +71,16 @@ fn lone_node(cluster: &Cluster) -> Command {
 }
 
 #[test]
-fn old_majority_stops_for_good_when_it_meets_the_restored_cluster() {
+fn old_majority_stops_when_it_meets_its_replacement() {
     let mut cluster = secured(3, 0);
     let file = back_up(&cluster, "backup");
     cluster.kill(1);
     parse(&cli_at(&cluster, &[2, 3], &["set", "key", "only in the old cluster"]));
-    // Without certificates, the restore cannot see that its source has a leader.
-    parse(&restore_alone(&cluster, &file, &["--replaces"]));
+    [2, 3].into_iter().for_each(|id| cluster.kill(id));
+    assert_eq!(parse(&restore_alone(&cluster, &file, &["--replaces"]))["intent"], "replacement");
     cluster.start_as(1, lone_node(&cluster));
+    parse(&cli_at(&cluster, &[1], &["get", "key"]));
+    [2, 3].into_iter().for_each(|id| cluster.start_node(id));
     for id in [2, 3] {
         let (code, _, diagnostics) = cluster.wait_for_exit(id);
         let error = diagnostics.last().unwrap();
@@ -97,6 +99,7 @@ fn old_majority_stops_for_good_when_it_meets_the_restored_cluster() {
 #[test]
 fn lone_restore_needs_an_intent_and_cannot_replace_a_cluster_with_a_leader() {
     let mut cluster = secured(3, 0);
+    auth::enable(&mut cluster);
     let (file, certs) = (back_up(&cluster, "backup"), cluster.certs_dir());
     cluster.kill(1);
     parse(&cli_at(&cluster, &[2, 3], &["get", "key"]));
@@ -108,6 +111,41 @@ fn lone_restore_needs_an_intent_and_cannot_replace_a_cluster_with_a_leader() {
     assert_fails(&restore(&["--replaces"]), 9, "still has a leader");
     assert!(contents(&cluster.data_dir(1)) == before);
     assert_eq!(parse(&restore(&["--copy"]))["intent"], "copy");
+
+    // Without certificates, only the node's start can find the leader.
+    let unchecked = parse(&restore_alone(&cluster, &file, &["--replaces"]));
+    assert!(unchecked["warnings"].to_string().contains("could not be asked"), "{unchecked}");
+    assert_fails(&CommandOutput::run(&mut lone_node(&cluster)), 9, "leader");
+    parse(&cli_at(&cluster, &[2, 3], &["set", "key", "still served"]));
+}
+
+#[test]
+fn unclear_intent_gives_a_copy_under_the_flags_of_etcdutl() {
+    let cluster = Cluster::start();
+    let (file, dir) = (back_up(&cluster, "backup"), cluster.dir().join("lone"));
+    let members = format!("--initial-cluster=default=http://{}", cluster.address(1));
+    let restored =
+        parse(&offline(&["restore", "--json", text(&file), &members, "--data-dir", text(&dir)]));
+    assert_eq!(restored["intent"], "copy");
+    assert!(restored["warnings"].to_string().contains("--replaces"), "{restored}");
+}
+
+#[test]
+fn waiting_node_becomes_a_copy_but_no_replacement_of_a_cluster_that_lists_it() {
+    let mut cluster = secured(3, 0);
+    let file = back_up(&cluster, "backup");
+    cluster.wipe(1).unwrap();
+    let mut lone = lone_node(&cluster);
+    lone.arg("--no-bootstrap");
+    cluster.start_as(1, lone);
+    parse(&cli_at(&cluster, &[2, 3], &["set", "key", "new"]));
+    let restore =
+        |flag: &[&str]| cli_at(&cluster, &[1], &[&["restore", text(&file)], flag].concat());
+    assert_fails(&restore(&[]), 9, "--copy");
+    assert_fails(&restore(&["--replaces"]), 9, "still has a leader");
+    assert_eq!(parse(&restore(&["--copy"]))["intent"], "copy");
+    assert_eq!(parse(&cli_at(&cluster, &[1], &["get", "key"]))["value"], "old");
+    assert_eq!(parse(&cli_at(&cluster, &[2, 3], &["get", "key"]))["value"], "new");
 }
 
 #[test]

@@ -68,6 +68,7 @@ pub use raft_kv_core::config::{Retention, Timing};
 pub use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
 pub use raft_kv_net::page::{Page, PageFiles};
 pub use storage::system::process::ProcessMemory;
+pub use transport::source::{SourceSurvey, survey_source};
 
 /// Reads and prepares data directories from outside a node. These functions block.
 pub mod data_dir {

@@ -17,6 +17,7 @@ pub(crate) mod handshake;
 pub(crate) mod links;
 pub(crate) mod probe;
 pub(crate) mod resolver;
+pub(crate) mod source;
 
 pub(crate) use links::Transport;
 

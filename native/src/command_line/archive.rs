@@ -35,7 +35,7 @@ pub(super) fn url<'a>(
 }
 
 /// Runs `work` on a runtime of its own, because the caller may be inside another.
-fn block_on<T: Send>(
+pub(super) fn block_on<T: Send>(
     work: impl AsyncFnOnce() -> Result<T, BackupError> + Send,
 ) -> Result<T, ExitError> {
     let run = || {

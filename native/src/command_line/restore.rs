@@ -4,14 +4,17 @@
 
 use super::archive;
 use super::offline::{HashCheck, Report};
+use super::restore_source::{PeerTlsArgs, check_has_no_leader};
 use super::restore_target::{Target, TargetArgs};
 use crate::error::ExitError;
 use clap::Args;
 use raft_kv_backup::{Backup, Progress, Summary, file};
 use raft_kv_cli::shared::{
-    ArchiveArgs, EXIT_IDENTITY, MomentArgs, RevisionArgs, describe_source, time_and_age,
+    ArchiveArgs, EXIT_IDENTITY, IntentArgs, MomentArgs, RevisionArgs, describe_source, time_and_age,
 };
-use raft_kv_core::id::{ClusterId, Index, NodeId, Revision};
+use raft_kv_core::fencing::{Intent, Succession};
+use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
+use raft_kv_core::raft::Member;
 use raft_kv_net::clock::format_time;
 use raft_kv_server::data_dir::{self, Comparison, Occupant};
 use serde_json::json;
@@ -29,8 +32,10 @@ Examples:
     raft-kv restore etcd.db --name db1 --initial-cluster db1=https://db1:2380,... --data-dir data
   After members were replaced or added, with each node's own settings:
     raft-kv restore rescue.backup --config node.toml --replace --keep-members
-The result is a new cluster. If it has an address of the old one, it stops all old members that it
-meets, so stop those first. At other addresses it is a copy, and the old cluster goes on.
+  As a drill, while the cluster keeps running:
+    raft-kv restore monday.backup --copy --id 1 --cluster db5:8001 --data-dir drill
+The result is a new cluster. A replacement stops the members of its source when it meets them, and
+is refused while they have a leader. A copy stops nobody. See --replaces and --copy.
 To replace one node of a working cluster, do not restore: start it with an empty directory.";
 
 /// The arguments of `raft-kv restore`.
@@ -45,6 +50,8 @@ pub(crate) struct Restore {
     archive: ArchiveArgs,
     #[command(flatten)]
     target: TargetArgs,
+    #[command(flatten)]
+    intent: IntentArgs,
     /// With --replace: go on even if the directory has writes that the source lacks. --revision,
     /// --time and, for another cluster's data, --other-cluster imply this
     #[arg(long)]
@@ -63,6 +70,8 @@ pub(crate) struct Restore {
     /// Print the result as JSON
     #[arg(long)]
     pub(super) json: bool,
+    #[command(flatten)]
+    tls: PeerTlsArgs,
 }
 
 impl Restore {
@@ -96,13 +105,22 @@ impl Restore {
         let (members, base) = target.members(&backup)?;
         let bump = self.revisions.bump(floor);
         let revision = RevisionArgs::first_revision(&backup, bump).map_err(ExitError::usage)?;
-        warnings.extend(self.check_old_data(data_dir, &backup, progress)?);
+        let intent = self.intent(&target, &backup, &members, &mut warnings)?;
+        let (succession, occupant) = (backup.succession(intent), data_dir::occupant(data_dir));
+        if intent == Intent::Replacement {
+            let mut addresses = target.addresses.clone();
+            addresses.extend(occupant.iter().flat_map(|it| it.addresses.clone()));
+            warnings.extend(check_has_no_leader(&succession, &addresses, &self.tls)?);
+        }
+        warnings.extend(self.check_old_data(data_dir, occupant.as_ref(), &backup, progress)?);
+        warnings.extend(occupant.and_then(|it| survivor_warning(&it, &succession)));
+        let meaning = IntentArgs::describe(intent, &backup);
         warnings.extend(target.membership_warning(&backup));
 
         if self.disable_auth {
             backup.snapshot.store.disable_auth();
         }
-        let restored = backup.restore(checksum, &members, base, bump);
+        let restored = backup.restore(checksum, &members, base, bump, intent);
         let restored = restored.expect("the bump has been checked");
         let cluster = restored.id;
         let moved = if self.target.replace {
@@ -118,11 +136,13 @@ impl Restore {
         lines.extend([
             format!("Restored {keys} keys and {leases} leases into {}", data_dir.display()),
             format!("  Cluster:     {cluster}, which must be the same on every node"),
+            format!("  Intent:      {meaning}"),
             format!("  Revision:    {first} ({backup_revision} in the backup)"),
         ]);
         let mut json = json!({
             "node": id,
             "cluster": cluster,
+            "intent": intent,
             "revision": revision,
             "backup_revision": backup_revision,
             "keys": keys,
@@ -132,6 +152,7 @@ impl Restore {
         });
         let advice = archived.map(|(mut flags, time, timeline)| {
             flags += &format!(" {}", RevisionArgs::flag(bump));
+            flags.extend(self.intent.stated().map(|it| format!(" {}", IntentArgs::flag(it))));
             flags.extend(self.disable_auth.then_some(" --disable-auth"));
             flags.extend(target.keeps_members.then_some(" --keep-members"));
             lines.push(format!("  Last change: {}", time_and_age(time)));
@@ -145,14 +166,38 @@ impl Restore {
         Ok(Report { json, lines, error: None })
     }
 
+    /// The intent of the restore. A script that was written for `etcdutl` cannot state one, so with
+    /// its flags an unclear intent gives a copy and a warning.
+    fn intent(
+        &self,
+        target: &Target,
+        backup: &Backup,
+        members: &[Member],
+        warnings: &mut Vec<String>,
+    ) -> Result<Intent, ExitError> {
+        match self.intent.intent(backup, members) {
+            Err(_) if target.runs_as_etcd => {
+                warnings.push(
+                    "the new cluster has some of the source's addresses, but no majority, so it is \
+                     a copy, and the source's members can go on serving; to have them stop, \
+                     restore every node with --replaces, and otherwise confirm with --copy"
+                        .to_owned(),
+                );
+                Ok(Intent::Copy)
+            }
+            intent => intent.map_err(refusal),
+        }
+    }
+
     /// Refuses to set aside data in `dir` that the flags do not give up. Returns warnings.
     fn check_old_data(
         &self,
         dir: &Path,
+        occupant: Option<&Occupant>,
         backup: &Backup,
         progress: &Progress,
     ) -> Result<Vec<String>, ExitError> {
-        if let Some(occupant) = data_dir::occupant(dir).filter(|it| is_unrelated(backup, it)) {
+        if let Some(occupant) = occupant.filter(|it| is_unrelated(backup, it)) {
             if self.other_cluster {
                 return Ok(Vec::new());
             }
@@ -181,9 +226,30 @@ impl Restore {
 /// data of etcd names no cluster.
 fn is_unrelated(backup: &Backup, occupant: &Occupant) -> bool {
     let source = backup.cluster;
-    let is_predecessor = occupant.succession.iter().any(|own| own.has_predecessor_like(source));
-    let is_related = source.has_same_addresses(occupant.cluster) || is_predecessor;
+    let own_source = occupant.succession.as_ref().map(|own| own.source_cluster);
+    let is_related =
+        own_source.into_iter().chain([occupant.cluster]).any(|it| it.has_same_addresses(source));
     !is_related && source != ClusterId::default() && occupant.last.index > Index(0)
+}
+
+/// A warning if the `occupant` has fellow members that the new cluster will not stop, as when one
+/// backup is restored twice.
+fn survivor_warning(occupant: &Occupant, succession: &Succession) -> Option<String> {
+    let has_fellows = occupant.incarnation != Incarnation::UNKNOWN && occupant.addresses.len() > 1;
+    (has_fellows && !succession.replaces(occupant.incarnation)).then(|| {
+        format!(
+            "the directory belonged to cluster {} [{}], which the new cluster does not stop, \
+             because it {}; unless that cluster is to go on, restore or set aside the data of each \
+             of its members",
+            occupant.cluster,
+            occupant.addresses.join(", ").escape_debug(),
+            if succession.is_from(occupant.incarnation) {
+                "is a copy"
+            } else {
+                "has another source"
+            }
+        )
+    })
 }
 
 fn start_command(target: &Target) -> String {

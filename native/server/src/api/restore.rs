@@ -10,7 +10,7 @@ use crate::storage::transfer::upload;
 use crate::transport::announce::exchange;
 use futures_util::future::join_all;
 use raft_kv_core::api::{Caller, ROOT};
-use raft_kv_core::fencing::Announcement;
+use raft_kv_core::fencing::{Announcement, Intent};
 use raft_kv_core::id::{ClusterId, Incarnation, Index};
 use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::wire::{RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep};
@@ -152,6 +152,7 @@ async fn check_other_nodes(
     let responses = join_all(exchanges).await;
 
     let mut survivors = Vec::new();
+    let mut with_leader = Vec::new();
     let mut obstacle = None;
     for (address, response) in addresses.iter().zip(responses) {
         match response.map(|response| response.announcement) {
@@ -166,11 +167,22 @@ async fn check_other_nodes(
             Some(other) if other.cluster == plan.cluster && other.has_leader => {
                 obstacle = Some("the restored cluster is resyncing a node".to_owned());
             }
+            Some(other) if other.has_leader && is_replaced(plan, &other) => {
+                with_leader.push(format!("node {} at {}", other.node, address.escape_debug()));
+            }
             Some(other) if other.has_data && is_affected(plan, address, &other) => {
                 survivors.push((other.node, other.address));
             }
             _ => {}
         }
+    }
+    if !with_leader.is_empty() {
+        return Err(RestoreRefusal::Impossible(format!(
+            "the source still has a leader, according to {}, so nothing was changed; a cluster \
+             with a leader needs no restore, because it resyncs its empty members; to replace it \
+             all the same, stop all its nodes first; for a drill, use --copy",
+            with_leader.join(" and ")
+        )));
     }
     if !survivors.is_empty() {
         return Err(RestoreRefusal::HasData(survivors));
@@ -178,10 +190,18 @@ async fn check_other_nodes(
     obstacle.map_or(Ok(()), |reason| Err(RestoreRefusal::NotYet(reason)))
 }
 
-/// Whether the new cluster would take the place of the node at `address`. The source of a drill
-/// shares no address with it, and may go on.
+/// Whether the new cluster is meant to replace that of `other`.
+fn is_replaced(plan: &RestorePlan, other: &Announcement) -> bool {
+    plan.intent == Intent::Replacement && other.cluster == plan.source
+}
+
+/// Whether the new cluster would take the place of the node at `address`. A cluster that lists a
+/// node of a copy may go on, unless the copy's nodes were set up as its members.
 fn is_affected(plan: &RestorePlan, address: &str, other: &Announcement) -> bool {
-    is_planned(plan, address) || other.members.iter().any(|member| is_planned(plan, member))
+    let expects_planned_node = other.members.iter().any(|member| is_planned(plan, member));
+    let is_bystander =
+        plan.intent == Intent::Copy && !other.cluster.has_same_addresses(plan.cluster);
+    is_planned(plan, address) || is_replaced(plan, other) || (expects_planned_node && !is_bystander)
 }
 
 fn is_planned(plan: &RestorePlan, address: &str) -> bool {

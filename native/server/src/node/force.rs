@@ -2,7 +2,8 @@
 //!
 //! The node exports its own directory and restores the result in its place. The new cluster has
 //! another ID, and [stops](raft_kv_core::fencing) the old members if they return. The revision is
-//! raised, because they may have had later ones.
+//! raised, because they may have had later ones. A directory that has both another name and another
+//! address is a copy instead, and stops nobody.
 //!
 //! The flag acts only at the first start that has it. If it stays in a unit file, it would
 //! otherwise split the cluster at the first restart after other members have been added.
@@ -19,6 +20,7 @@ use crate::storage::transfer::{export, import, replace};
 use futures_util::future::join_all;
 use raft_kv_backup::{Checksum, numbered_members};
 use raft_kv_client::ConnectOptions;
+use raft_kv_core::fencing::Intent;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::Configuration;
 use raft_kv_core::replica::storage::LOG_BYTES;
@@ -48,6 +50,7 @@ pub(super) async fn new_cluster(
     // A mistyped name must not split a running cluster, so a copy also needs an address of its own.
     let stored = configuration.members.get(&identity.node);
     let has_moved = is_address_given && stored.is_none_or(|it| it.address != options.address);
+    let intent = if is_copy && has_moved { Intent::Copy } else { Intent::Replacement };
     if !is_copy && configuration.members.keys().eq([&identity.node]) {
         return Ok(());
     } else if marker.exists() || identity.starts == 0 {
@@ -57,7 +60,8 @@ pub(super) async fn new_cluster(
              without it and then with it"
         );
         return Ok(());
-    } else if !(is_copy && has_moved) && others_have_quorum(identity, configuration, connect).await
+    } else if intent == Intent::Replacement
+        && others_have_quorum(identity, configuration, connect).await
     {
         // A refusal would leave the flag armed for the next time that all members restart.
         warn!(
@@ -82,6 +86,7 @@ pub(super) async fn new_cluster(
             &numbered_members(&addresses),
             options.cluster_id(&addresses),
             Bump::default(),
+            intent,
         )
         .ok_or_else(|| NodeError::other("the revision is too high to be raised".to_owned()))?;
     let cluster = restored.id;

@@ -15,6 +15,7 @@ use crate::storage::system::limits::measure_disks;
 use crate::storage::system::old_copies::ETCD_FOLDER as KEPT;
 use crate::storage::transfer::import;
 use raft_kv_backup::{Backup, EtcdDirectory, EtcdMember, Progress, file, numbered_members};
+use raft_kv_core::fencing::Intent;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::replica::storage::LOG_BYTES;
 use raft_kv_core::store::restore::Bump;
@@ -85,8 +86,11 @@ pub(crate) fn convert(
         .map_err(|reason| refusal(root, &format!("its members are unusable ({reason})")))?;
     let summary = etcd.backup.summary();
     let members = numbered_members(&addresses);
-    let restored =
-        etcd.backup.restore(etcd.checksum, &members, options.cluster_id(&addresses), Bump::By(0));
+    // etcd's tools have no flag for the intent, and their procedures must not fail for lack of one.
+    let fallback = if initial.is_forced { Intent::Replacement } else { Intent::Copy };
+    let intent = etcd.backup.implied_intent(&members).unwrap_or(fallback);
+    let base = options.cluster_id(&addresses);
+    let restored = etcd.backup.restore(etcd.checksum, &members, base, Bump::By(0), intent);
     let cluster = restored.ok_or_else(|| refusal(root, "its revision is too high"))?;
     // An interrupted conversion may have left files, which this one replaces.
     let own_bytes = measure_disks(&files, 0).map_or(0, |space| space.own_bytes_min);

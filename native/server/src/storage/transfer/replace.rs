@@ -51,7 +51,9 @@ pub struct Occupant {
     pub incarnation: Incarnation,
     /// Its last entry. The default if it has no log, or a corrupt one.
     pub last: EntryId,
-    /// What its cluster has replaced, if that was restored.
+    /// The addresses of that cluster's members, if the files tell.
+    pub addresses: Vec<String>,
+    /// Where its cluster came from, if that was restored.
     pub succession: Option<Succession>,
 }
 
@@ -64,6 +66,7 @@ pub fn occupant(path: &Path) -> Option<Occupant> {
         cluster,
         incarnation: Incarnation::UNKNOWN,
         last: EntryId::default(),
+        addresses: Vec::new(),
         succession: succession::read(path, cluster),
     };
     if let Content::Intact(recovered) = &inspected.content {
@@ -75,6 +78,8 @@ pub fn occupant(path: &Path) -> Option<Occupant> {
         };
         if let Some(configuration) = recovered.configuration() {
             occupant.incarnation = configuration.cluster_incarnation;
+            let members = configuration.members.values();
+            occupant.addresses = members.map(|member| member.address.clone()).collect();
         }
     }
     Some(occupant)
@@ -137,22 +142,19 @@ pub fn compare(path: &Path, source: &Backup, progress: &Progress) -> Comparison 
 }
 
 /// Does as [`create`](import::create), but moves any data in `path` [aside](move_aside). Returns
-/// where that is. The new cluster remembers that it has replaced the one of that data.
+/// where that is.
 ///
 /// # Errors
 /// The directory is in use, lacks the space, or cannot be written. It then still has its data.
 pub fn replace(
     path: &Path,
-    mut cluster: NewCluster,
+    cluster: NewCluster,
     node: NodeId,
     progress: &Progress,
 ) -> Result<Option<PathBuf>, NodeError> {
     settle(path)?;
     if import::check_target(path).is_ok() {
         return import::create(path, cluster, node, progress).map(|()| None);
-    }
-    if let Some(old) = occupant(path) {
-        cluster.succession.replace(old.cluster, old.incarnation, old.succession.as_ref());
     }
     let _lock = lock(path)?;
     import::check_space_for(path, &cluster)?;

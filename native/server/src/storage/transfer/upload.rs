@@ -83,8 +83,8 @@ fn restore_file(
         return Err(failed("another restore has replaced the uploaded file"));
     }
     let revision = backup.snapshot.store.revision();
-    let RestorePlan { cluster: id, members, bump, .. } = &order.plan;
-    let cluster = backup.into_cluster(*id, members, *bump);
+    let RestorePlan { cluster: id, members, bump, intent, .. } = &order.plan;
+    let cluster = backup.into_cluster(*id, members, *bump, *intent);
     let cluster = cluster.ok_or_else(|| failed("the revision cannot be raised that far"))?;
     let keys = cluster.snapshot.store.len();
     let aside = replace::replace(dir, cluster, options.id, progress)?;
