@@ -19,6 +19,7 @@ pub use succession::{Intent, Succession};
 use crate::id::{ClusterId, Incarnation, NodeId, Revision};
 use crate::raft::Configuration;
 use crate::startup::{Answer, Content, Decision, Directory, Flags, decide};
+use crate::store::Store;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,14 @@ pub struct LastWrite {
     pub time: UnixTime,
 }
 
+impl LastWrite {
+    /// The latest write of `store`. The revision jump of a restore does not count as one.
+    pub fn of(store: &Store) -> Self {
+        let revision = store.written_revision();
+        Self { revision, time: store.time_of(revision) }
+    }
+}
+
 /// The present state of a node, as far as its announcements depend on it.
 #[derive(Clone, Copy, Debug)]
 pub struct Standing<'a> {
@@ -108,13 +117,15 @@ pub struct ForeignNode {
     /// Whether it knows a current leader.
     pub has_leader: bool,
     /// What its cluster is to this node's.
+    #[serde(default)]
     pub relation: Relation,
     /// How far its store has come.
+    #[serde(default)]
     pub last_write: LastWrite,
 }
 
 /// What another cluster is to a node's own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Relation {
     /// The node's cluster was restored from it.
@@ -126,6 +137,7 @@ pub enum Relation {
     /// Both were restored in order to replace the same cluster.
     RivalReplacement,
     /// Any other cluster.
+    #[default]
     Other,
 }
 
@@ -305,10 +317,10 @@ impl Fence {
             let is_other_cluster = other.cluster != self.directory.cluster
                 || (have_formed && other.incarnation != incarnation);
             let relation = self.relation_to(incarnation, other);
-            // The source of a copy lists the copy's address under the name that it has called.
+            // Related clusters may know each other's addresses by other names.
             let competes = other.members.contains(&self.flags.address)
                 || standing.configuration.member_at(address).is_some()
-                || matches!(relation, Relation::RivalReplacement | Relation::Source);
+                || relation != Relation::Other;
             let is_notable = other.has_data && competes && (is_other_cluster || !standing.has_data);
             is_notable.then(|| ForeignNode {
                 node: other.node,

@@ -252,7 +252,8 @@ impl Links {
     }
 
     /// Queues the messages of the node whose consensus state is `raft`. Those for a peer without a
-    /// link, or with a build that cannot decode them, are dropped. Call it with all effects of the replica, even without messages.
+    /// link, or with a build that cannot decode them, are dropped. Call it with all effects of the
+    /// replica, even without messages.
     ///
     /// A change of term or leadership cancels the entries and writes that are still queued. Their
     /// recipient would ignore them, or would keep following a leader that has stepped down.

@@ -244,7 +244,9 @@ fn conflict(
     // A leader shows that a cluster has a quorum. A minority that was restored stops nobody.
     let is_working = |other: &&Announcement| other.has_leader;
     let replaces_own = |other: &&Announcement| {
-        other.succession.as_ref().is_some_and(|theirs| theirs.replaces(incarnation))
+        // Until it has formed, the replacement may yet stop because this cluster has a leader.
+        other.incarnation != Incarnation::UNKNOWN
+            && other.succession.as_ref().is_some_and(|theirs| theirs.replaces(incarnation))
             && directory.unfenced_from != Some(other.cluster)
     };
     if let Some(other) = announcements(answers).filter(is_working).find(replaces_own) {
@@ -271,29 +273,34 @@ fn decide_empty(
     if flags.is_directory_assumed {
         return Decision::Stop(Refusal::DirectoryAssumed);
     }
-    let with_data = || announcements(answers).filter(|other| other.has_data);
     // The ID of a restored cluster does not follow from the flags. Of several, none is chosen.
-    let mut restored = with_data().map(|other| other.cluster).filter(|id| flags.is_restored(*id));
+    let existing = existing_clusters(flags, answers);
+    let mut restored = existing.iter().copied().filter(|id| flags.is_restored(*id));
     if let Some(first) = restored.next() {
         let is_unique = restored.all(|other| other == first);
         return Decision::Join(if is_unique { first } else { directory.cluster });
     }
     if let Some(error) = other_cluster(flags, answers) {
-        return Decision::Stop(Refusal::OtherCluster(error));
+        // Nodes of release 0.4 cannot announce themselves, so only their refusal names the cluster.
+        let restored = refusals(answers).find_map(|error| match error {
+            Error::ClusterMismatch { have, .. } => flags.is_restored(*have).then_some(*have),
+            _ => None,
+        });
+        return restored.map_or(Decision::Stop(Refusal::OtherCluster(error)), Decision::Join);
     }
     if !flags.is_initial_member() {
         return Decision::Join(directory.cluster);
     }
     let is_permitted = flags.bootstrap == Bootstrap::Permitted;
-    let is_expected = |answer: &Answer| matches!(answer, Answer::DialedBy(other) if !other.has_same_addresses(flags.new_cluster));
-    if flags.initial_members.len() == 1 && !is_permitted && answers.iter().any(is_expected) {
+    let is_expected = dialers(answers).any(|other| !other.has_same_addresses(flags.new_cluster));
+    if flags.initial_members.len() == 1 && !is_permitted && is_expected {
         return Decision::Stop(Refusal::ExpectedElsewhere);
     }
     // The first leader may have no quorum without this node, if both have crashed at once.
     if directory.is_founder && !is_doubted && flags.may_create() {
         return Decision::Create;
     }
-    if with_data().any(|other| other.cluster == flags.new_cluster) {
+    if existing.contains(&flags.new_cluster) {
         return Decision::Join(flags.new_cluster);
     }
     let knows_of_data = directory.has_quarantined_data || flags.is_restored(directory.cluster);
@@ -307,6 +314,20 @@ fn decide_empty(
         *id != flags.node && !is_empty_member(flags, *id, address, answers)
     }));
     if awaited.is_empty() { Decision::Create } else { Decision::Wait(Awaited::Members(awaited)) }
+}
+
+/// The clusters with the addresses of the initial members that are known to have data. One that has
+/// a leader hides those without, which may be stragglers or a restore that was begun by mistake.
+fn existing_clusters(flags: &Flags, answers: &[Answer]) -> Vec<ClusterId> {
+    let is_own = |cluster: &ClusterId| cluster.has_same_addresses(flags.new_cluster);
+    let with_data = announcements(answers).filter(|other| other.has_data);
+    let (working, others): (Vec<_>, Vec<_>) = with_data.partition(|other| other.has_leader);
+    let working = Vec::from_iter(working.iter().map(|other| other.cluster).filter(is_own));
+    if !working.is_empty() {
+        return working;
+    }
+    let restored = dialers(answers).filter(|cluster| flags.is_restored(*cluster));
+    others.iter().map(|other| other.cluster).filter(is_own).chain(restored).collect()
 }
 
 /// Whether the initial member `id` at `address` has answered that it is empty.
@@ -328,8 +349,9 @@ fn other_cluster(flags: &Flags, answers: &[Answer]) -> Option<Error> {
     if flags.initial_members.is_empty() || announcements(answers).any(is_fellow) {
         return None;
     }
-    let is_mismatch = |error: &&Error| {
-        matches!(error, Error::ClusterMismatch { .. } | Error::VersionMismatch { .. })
+    let is_mismatch = |error: &&Error| match error {
+        Error::ClusterMismatch { have, .. } => !have.has_same_addresses(flags.new_cluster),
+        _ => matches!(error, Error::VersionMismatch { .. }),
     };
     refusals(answers).find(is_mismatch).cloned()
 }
@@ -344,6 +366,13 @@ fn announcements(answers: &[Answer]) -> impl Iterator<Item = &Announcement> {
 fn answers_to_calls(answers: &[Answer]) -> impl Iterator<Item = (&str, &Announcement)> {
     answers.iter().filter_map(|answer| match answer {
         Answer::Announced { called, announcement } => Some((called.as_deref()?, &**announcement)),
+        _ => None,
+    })
+}
+
+fn dialers(answers: &[Answer]) -> impl Iterator<Item = ClusterId> {
+    answers.iter().filter_map(|answer| match answer {
+        Answer::DialedBy(cluster) => Some(*cluster),
         _ => None,
     })
 }

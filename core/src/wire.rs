@@ -8,6 +8,7 @@
 //! receives [`Frame::Response`]s in any order. After [`Frame::Observe`], it also receives periodic
 //! [`Frame::StatusReport`]s. [`link`](crate::link) describes the connections between peers.
 
+mod downgrade;
 mod packet;
 
 pub(crate) use packet::{
@@ -357,6 +358,7 @@ impl Frame {
         match self {
             Self::Hello(_) | Self::Welcome(_) | Self::Goodbye(_) => HANDSHAKE_VERSION,
             Self::Announce(_) | Self::Restore(_) => 8,
+            Self::Diagnostics(diagnostics) if !diagnostics.foreign_nodes.is_empty() => 8,
             _ => VERSION_MIN,
         }
     }

@@ -4,6 +4,7 @@ mod archive;
 mod config_file;
 mod demo;
 mod etcd;
+mod markers;
 mod offline;
 mod ports;
 mod restore;
@@ -24,12 +25,12 @@ use raft_kv_cli::shared::{usage_message, write_manual};
 use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::config::{TXN_OPS_DEFAULT, Timing};
 use raft_kv_net::address::{Address, Addresses};
-use raft_kv_server::{BootstrapMode, HostPattern, NodeOptions, data_dir};
+use raft_kv_server::{BootstrapMode, HostPattern, NodeOptions};
 use retention::Bound;
 use sources::Settings;
 use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use tracing::Level;
 
@@ -51,13 +52,15 @@ Examples:
     Open http://localhost:8001/ for the cluster's console and lessons on Raft
   On several machines, create certificates once and copy them. Then, with each node's --id:
     raft-cli certs init certs db1 db2 db3
-    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --bind 0.0.0.0:8001 --certs-dir certs
+    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --bind 0.0.0.0:8001 \\
+      --certs-dir certs --data-dir /var/lib/raft-kv/data
   Start a fourth node, then add it to the cluster:
     raft-kv --id 4 --join localhost:8001 --listen localhost:8004
     raft-cli member add localhost:8004
 
-Restart a node with the same flags. If its data directory is lost or corrupt, the node
-rejoins empty and catches up from the leader before it votes again.
+A new cluster starts once every initial member has answered that it is empty, or after
+raft-kv init. Restart a node with the same flags. If its data directory is lost or corrupt,
+the node rejoins empty and catches up from the leader before it votes again.
 
 Every flag is also an environment variable and a key of the --config file: --data-dir is
 RAFT_KV_DATA_DIR and data-dir. A flag overrides a variable, which overrides the file.
@@ -69,8 +72,8 @@ Exit codes:
      reloads the certificates)
   1  other errors: port in use, disk failure, directory locked, unwritable or unrecoverable
   2  usage: unknown flag, bad value, id outside the list
-  9  data directory of another node, cluster or version, node id already in use, or an
-     older cluster at the same addresses";
+  9  data directory of another node, cluster or version, node id already in use, a
+     cluster that was replaced, or writes that the majority has lost";
 
 /// One node of a raft-kv cluster: a replicated key-value store.
 #[derive(Clone, Debug, Parser)]
@@ -115,7 +118,8 @@ struct Args {
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
 
-    /// The directory for the log and snapshots [default: ./raft-data/node-N]
+    /// The directory for the log and snapshots. A new node needs it unless all its addresses are on
+    /// loopback [default: ./raft-data/node-N]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 
@@ -254,10 +258,11 @@ enum Command {
 
 #[derive(Clone, Debug, Subcommand)]
 enum TaskCommand {
-    /// Permit a node with --no-bootstrap to create a new cluster, this one time
+    /// Permit an empty node to create a new cluster, this one time
     ///
-    /// Run it on every initial member, before the node starts or while it waits. The permission is
-    /// stored in the data directory, so a node that loses its data also loses the permission.
+    /// A node needs this if it has --no-bootstrap, or if an initial member is not running. Run it
+    /// on a majority of the initial members, before the node starts or while it waits. The
+    /// permission is stored in the data directory, so a node that loses its data also loses it.
     Init {
         /// The node's data directory
         #[arg(long, value_name = "DIR")]
@@ -265,6 +270,26 @@ enum TaskCommand {
         /// Permit an empty cluster although the node has --archive
         #[arg(long)]
         empty: bool,
+    },
+    /// Let the vote of an unconfirmed node count, although no leader has confirmed it
+    ///
+    /// A node is unconfirmed if its data directory was copied or moved, or if the last record of
+    /// its log was corrupt. Without a leader, its vote then counts only if all voters are up. Run
+    /// this only if another voter is gone for good: if the directory is an old copy, the cluster
+    /// loses the writes that only that voter had. The node may be running.
+    Confirm {
+        /// The node's data directory
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+    },
+    /// Let a node run again that has stopped because its cluster was replaced
+    ///
+    /// The same replacement never stops it again. Stop that cluster first, or clients may write to
+    /// both.
+    Unfence {
+        /// The node's data directory
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
     },
     #[command(flatten)]
     Offline(Box<offline::Command>),
@@ -335,7 +360,9 @@ impl Task {
     /// A file or directory is unusable.
     pub fn run(self) -> Result<(), ExitError> {
         match self.0 {
-            TaskCommand::Init { data_dir, empty } => init(&data_dir, empty),
+            TaskCommand::Init { data_dir, empty } => markers::init(&data_dir, empty),
+            TaskCommand::Confirm { data_dir } => markers::confirm(&data_dir),
+            TaskCommand::Unfence { data_dir } => markers::unfence(&data_dir),
             TaskCommand::Etcd => {
                 Err(ExitError::usage("etcd is not the first argument; put it first".to_owned()))
             }
@@ -352,20 +379,6 @@ impl Task {
             }
         }
     }
-}
-
-/// Permits a bootstrap in `data_dir`.
-fn init(data_dir: &Path, ignores_archive: bool) -> Result<(), ExitError> {
-    data_dir::check_path("--data-dir", data_dir)?;
-    let path = data_dir.display();
-    let line = if data_dir::permit_bootstrap(data_dir, ignores_archive)? {
-        format!("OK ({path} may take part in a new cluster; run init on every initial member)")
-    } else {
-        format!("OK ({path} already belongs to a cluster; nothing was changed)")
-    };
-    // The reader may have closed the pipe.
-    let _ = writeln!(io::stdout(), "{line}");
-    Ok(())
 }
 
 /// What a node logs, and how.
@@ -442,7 +455,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     })?;
     let Args { id, cluster, join, listen, no_bootstrap, archive, data_dir, .. } = args;
     let id = id.unwrap_or(1);
-    let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
+    let has_default_data_dir = data_dir.is_none();
+    let data_dir = data_dir.unwrap_or_else(|| NodeOptions::default_data_dir(id));
     let own = listen.as_ref().map_or(DEFAULT_ADDRESS, |address| &address.0);
     let default = match (cluster, join) {
         (Some(Addresses(cluster)), _) if listen.is_some() => {
@@ -456,6 +470,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         ports: args.ports.ports(&default.address),
         no_bootstrap: no_bootstrap || archive.is_some(),
         archive,
+        has_default_data_dir,
         timing,
         history_retention,
         undo_retention: args.undo_retention.unwrap_or(default.undo_retention),
@@ -528,7 +543,8 @@ mod tests {
     fn no_flags_mean_a_one_node_cluster() {
         assert_eq!(options(&["--listen", "a:1"]), options(&["--id", "1", "--cluster", "a:1"]));
         assert_eq!(options(&[]), options(&["--id", "1", "--cluster", ONE]));
-        assert_eq!(options(&[]), NodeOptions::initial_member(1, &[ONE], "raft-data/node-1"));
+        let given = NodeOptions::initial_member(1, &[ONE], "raft-data/node-1");
+        assert_eq!(options(&[]), NodeOptions { has_default_data_dir: true, ..given });
     }
 
     #[test]

@@ -8,10 +8,8 @@ use crate::load::block_on;
 use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_client::CertificatePaths;
 use raft_kv_core::api::CLUSTER_VERSION_MAX;
-use raft_kv_core::archive::Lineage;
-use raft_kv_core::fencing::{Announcement, Succession};
+use raft_kv_core::fencing::{Announcement, Intent, Succession};
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId};
-use raft_kv_core::time::UnixTime;
 use raft_kv_core::wire::{Frame, Hello, PeerId, VERSION};
 use raft_kv_etcd_api::etcdserverpb as pb;
 use raft_kv_etcd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -294,12 +292,13 @@ fn only_a_peer_can_make_an_empty_node_join_a_restored_cluster() {
 /// node has responded, and then closed the connection.
 fn announce_replacement(cluster: &Cluster, tls: &Connector, host: &str) -> bool {
     let own = ClusterId::of(cluster.addresses());
+    let options = Some(as_root(cluster)).into();
+    let status = block_on(raft_kv_client::status(cluster.address(1), &options, WAIT_TIMEOUT));
     let succession = Succession {
-        restored_at: UnixTime(1),
-        source: Lineage::default(),
-        addresses: cluster.addresses().to_vec(),
-        predecessors: vec![own],
-        former_addresses: Vec::new(),
+        intent: Intent::Replacement,
+        source: status.unwrap().1.configuration.cluster_incarnation,
+        source_cluster: own,
+        source_addresses: cluster.addresses().to_vec(),
     };
     let announcement = Announcement {
         cluster: own.restored(1),
@@ -310,6 +309,7 @@ fn announce_replacement(cluster: &Cluster, tls: &Connector, host: &str) -> bool 
         has_leader: true,
         members: vec![format!("{host}:1")],
         succession: Some(succession),
+        ..Announcement::default()
     };
     block_on(async {
         let address = cluster.address(1);

@@ -6,10 +6,11 @@ use crate::samples;
 use crate::tape::Tape;
 use raft_kv_core::config::{Config, Limits, Timing};
 use raft_kv_core::fair::Flow;
-use raft_kv_core::fencing::{Fence, Local};
+use raft_kv_core::fencing::Fence;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_kv_core::raft::Member;
 use raft_kv_core::replica::Input;
+use raft_kv_core::startup::{Directory, Flags};
 use raft_kv_core::wire::{Frame, Hello, VERSION};
 use raft_kv_server::testing::{
     Api, Clock, Identity, Inbound, Inbox, Listener, Metrics, Origin, Responder, Server, Settings,
@@ -198,12 +199,8 @@ fn run(started: &mpsc::Sender<u16>) {
             segment: 0,
             origin: Origin::Bootstrapped(vec![ADDRESS.to_owned()]),
         };
-        let local = Local {
-            cluster: identity.cluster,
-            node: identity.node,
-            address: ADDRESS.to_owned(),
-            is_bootstrapped: true,
-        };
+        let flags = Flags { node: identity.node, address: ADDRESS.to_owned(), ..Flags::default() };
+        let directory = Directory { cluster: identity.cluster, ..Directory::default() };
         let settings = Settings {
             disk_bytes: 1 << 30,
             options: NodeOptions::initial_member(1, &[ADDRESS], "unused"),
@@ -216,7 +213,7 @@ fn run(started: &mpsc::Sender<u16>) {
             awaits_init: false,
             has_quarantined_data: false,
             runs_as_etcd: false,
-            fence: Fence::new(local, None),
+            fence: Fence::new(flags, directory),
         };
         let (metrics, capacity) = (Metrics::new(Default::default()), Default::default());
         let api =

@@ -128,8 +128,9 @@ impl Node {
             fetches,
             events,
             dropped,
+            recall,
         } = replica.effects_within(now, &mut Unlimited);
-        drop((events, dropped));
+        drop((events, dropped, recall));
         assert!(load.is_none() && fetches.is_empty(), "no follower falls behind");
         assert!(cancelled.is_empty(), "no client leaves");
         let is_free = |task: &StorageTask| {

@@ -34,7 +34,7 @@ use crate::storage::log::writer::{DiskState, WriterHandle, disk_error};
 use crate::storage::startup::recovery::{RecoveryError, StoredState, unsupported_error};
 use crate::storage::transfer::backup::StateClone;
 use crate::transport::Transport;
-use crate::view::ReplicaView;
+use crate::view::{Position, ReplicaView};
 use audit::Audit;
 use batching::Batcher;
 use clients::{Clients, is_new_work};
@@ -207,12 +207,21 @@ impl Driver {
         Ok(())
     }
 
-    /// Runs until a fatal error, or until all senders of the inbox are dropped.
+    /// Begins the transcript. An empty node that `expects_a_vote` is shown as a follower.
     ///
-    /// The port must already be listening: scripts take the first line printed here as the signal
-    /// that they can connect.
+    /// The port must already be listening: scripts take the line that is printed here, unless the
+    /// transcript `is_continued`, as the signal that they can connect.
+    pub(crate) fn begin_transcript(&mut self, expects_a_vote: bool, is_continued: bool) {
+        if expects_a_vote {
+            self.transcript.presume_voter();
+        }
+        if !is_continued {
+            self.console.print(self.transcript.waiting_line());
+        }
+    }
+
+    /// Runs until a fatal error, or until all senders of the inbox are dropped.
     pub(crate) async fn run(mut self, mut inbound: Inputs, mut disk: watch::Receiver<DiskState>) {
-        self.console.print(self.transcript.waiting_line());
         let mut batch = Vec::with_capacity(INBOX_CAPACITY);
         let timer = tokio::time::sleep_until(self.clock.timer(self.replica.deadline()));
         tokio::pin!(timer);
@@ -344,6 +353,7 @@ impl Driver {
                             reply.send(StateClone::new(self.last_ticket, snapshot, &self.writer));
                     }
                 }
+                Inbound::Position(reply) => _ = reply.send(Position::of(&self.replica)),
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::Storage(input) => self.replica.step(now, input.into()),
                 Inbound::Fetched(fetched) => self.replica.step(now, Input::Fetched(fetched)),
@@ -431,10 +441,14 @@ impl Driver {
             cancelled,
             storage,
             fetches,
+            recall,
             events,
             dropped,
         } = effects;
         self.shared.view.publish(&self.replica, &events);
+        if let Some(recall) = recall {
+            self.shared.view.recollection.send_modify(|known| known.history = *recall);
+        }
         if now >= self.instruments.deadline() {
             self.instruments.poll(now, &self.replica.status());
         }

@@ -14,6 +14,7 @@ use crate::budget::Charge;
 use crate::storage::reports::Reports;
 use crate::storage::startup::recovery::RecoveryError;
 use crate::storage::transfer::backup::StateClone;
+use crate::view::Position;
 use raft_kv_core::api::{Caller, WatchRequest};
 use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::error::Error;
@@ -52,6 +53,8 @@ pub enum Inbound {
     Watch(Ticket, Caller, WatchRequest, Option<OwnedSemaphorePermit>),
     /// Asks for a clone of the applied state, for a backup.
     CloneState(oneshot::Sender<StateClone>),
+    /// Asks for what the node announces.
+    Position(oneshot::Sender<Position>),
     /// A job of the replica has finished.
     JobDone(JobResult),
     /// A report about the disk.
@@ -107,6 +110,13 @@ impl Inputs {
 }
 
 impl Inbox {
+    /// The node's present position, or `None` if the driver has stopped.
+    pub(crate) async fn position(&self) -> Option<Position> {
+        let (reply, position) = oneshot::channel();
+        self.send(Inbound::Position(reply)).await;
+        position.await.ok()
+    }
+
     /// Creates the queues of a replica with these settings. The receiving half is for the driver.
     pub fn new(timing: Timing, limits: Limits) -> (Self, Inputs) {
         let (internal, internal_inputs) = mpsc::channel(INBOX_CAPACITY);

@@ -74,7 +74,9 @@ pub use transport::source::{SourceSurvey, survey_source};
 pub mod data_dir {
     pub use crate::options::directory_path::check_path;
     pub use crate::storage::files::datadir::create_empty;
-    pub use crate::storage::startup::bootstrap_marker::create as permit_bootstrap;
+    pub use crate::storage::startup::confirmation::confirm;
+    pub use crate::storage::startup::halt::unfence;
+    pub use crate::storage::startup::permission::create as permit_bootstrap;
     pub use crate::storage::transfer::export::{Salvage, read, salvage};
     pub use crate::storage::transfer::import::{check_target, create};
     pub use crate::storage::transfer::replace::{

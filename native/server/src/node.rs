@@ -10,12 +10,15 @@ mod by_address;
 mod capacity;
 mod certificates;
 pub(crate) mod control;
-mod fencing;
+mod discovery;
 mod force;
 mod init;
+mod inquiry;
 mod load_shedding;
+mod reconsider;
+mod records;
+mod refusal;
 pub(crate) mod resources;
-mod restored;
 mod standby;
 mod systemd;
 
@@ -32,13 +35,13 @@ use crate::options::{BootstrapMode, NodeOptions, Port, Traffic};
 use crate::settings::{Settings, Tls};
 use crate::storage::files::node_history::Recorder;
 use crate::storage::log::writer::{self, DiskState, OpenLog, WriterHandle};
+use crate::storage::startup::recollection::Recollection;
 use crate::storage::startup::recovery::Opened;
-use crate::storage::startup::{bootstrap_marker, diverged, quarantine, replaced, superseded};
+use crate::storage::startup::{permission, quarantine};
 use crate::storage::system::limits::{MEMORY_BYTES_DEFAULT, memory_bytes};
 use crate::storage::transfer::{import, upload};
 use crate::transport::announce;
-use crate::view::ReplicaView;
-use bootstrap::{Bootstrapped, DataLoss, bootstrap};
+use bootstrap::{Bootstrapped, bootstrap};
 use capacity::DiskMonitor;
 use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
@@ -46,11 +49,12 @@ use futures_util::future::OptionFuture;
 use load_shedding::Sampler;
 use raft_kv_core::api::Caller;
 use raft_kv_core::config::{Config, Extensions, Limits, ValueLimits};
-use raft_kv_core::id::{Incarnation, Process};
+use raft_kv_core::id::Incarnation;
 use raft_kv_core::link;
 use raft_kv_core::raft::{Configuration, Member};
 use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
+use raft_kv_core::startup::{Answer, Decision, Refusal};
 use raft_kv_core::store::capacity::write_bytes_max;
 use raft_kv_core::telemetry::bundle::NodeSettings;
 use raft_kv_core::wal::{SEGMENT_BYTES, Wal};
@@ -59,12 +63,10 @@ use raft_kv_net::address::{host_and_port, is_loopback};
 use raft_kv_net::clock::Clock;
 use resources::MemoryPlan;
 use standby::Standby;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::runtime;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -72,8 +74,15 @@ use tracing::{info, warn};
 enum Exit {
     /// The node was shut down, or its [fatal error](Control::fatal) is set.
     Stopped,
-    /// The data directory is stale or corrupt, so the node restarts as a new incarnation.
-    DataLoss(DataLoss),
+    /// The node has decided to stop.
+    Refused(Box<Refusal>),
+    /// These answers have changed what an empty node does, so it restarts. The options have the id
+    /// and the members that the incarnation has resolved.
+    Decided(Box<NodeOptions>, Vec<Answer>),
+    /// The data directory is corrupt for this reason, so the node restarts as a new incarnation.
+    Corruption(String),
+    /// A peer has seen a later start of the data directory, so the node restarts unconfirmed.
+    Stale,
     /// An entry in the log compares a corrupt value. The node restarts with its data, and leaves
     /// the whole log to the replica, which can get a copy from another member.
     ReplayCorruption,
@@ -111,7 +120,7 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         let last = previous.as_ref();
         let run = run_incarnation(options, &mut listener, tls, clock, control, last, &mut threads);
         let exit = control.fatal.catch_panic(|| runtime.block_on(run)).unwrap_or(Ok(Exit::Stopped));
-        if matches!(exit, Ok(Exit::Stopped) | Err(_)) {
+        if matches!(exit, Ok(Exit::Stopped | Exit::Refused(_)) | Err(_)) {
             // Clients must fail over even if a failed disk keeps the writer from exiting.
             listener.stop_listening();
         }
@@ -128,8 +137,10 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         }
         let _ = threads.writer.map(JoinHandle::join);
         control.fatal.check()?;
-        if let Exit::Stopped = previous.insert(exit?) {
-            return Ok(());
+        match previous.insert(exit?) {
+            Exit::Stopped => return Ok(()),
+            Exit::Refused(reason) => return Err(refusal::execute(options, reason)),
+            _ => {}
         }
     }
 }
@@ -171,7 +182,8 @@ async fn run_incarnation(
     previous: Option<&Exit>,
     threads: &mut Threads,
 ) -> Result<Exit, NodeError> {
-    let data_loss = if let Some(Exit::DataLoss(loss)) = previous { Some(loss) } else { None };
+    let is_continued = matches!(previous, Some(Exit::Decided(..) | Exit::Stale));
+    let is_greeted = is_continued || matches!(previous, Some(Exit::Corruption(_)));
     let memory = options.memory_bytes.or_else(|| memory_bytes(options.request_bytes_max));
     let memory = memory.unwrap_or(MEMORY_BYTES_DEFAULT);
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
@@ -183,26 +195,37 @@ async fn run_incarnation(
             warn!("cannot restore the uploaded backup: {error}");
         }
     }
-    let is_marked = bootstrap_marker::exists(&options.data_dir, options.archive.is_some());
+    let is_marked = permission::exists(&options.data_dir, options.archive.is_some());
     let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
     let bootstrapped = tokio::select! {
         biased;
         () = control.stop.wait() => return Ok(Exit::Stopped),
-        bootstrapped = bootstrap(options, tls, &mut standby, data_loss, is_marked) => bootstrapped?,
+        bootstrapped = bootstrap(options, tls, &mut standby, previous) => bootstrapped?,
     };
     drop(standby);
-    let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = bootstrapped;
+    let Bootstrapped {
+        ref options,
+        decision,
+        fence,
+        is_unconfirmed,
+        mut opened,
+        start,
+        peers,
+        addresses,
+        warnings,
+    } = bootstrapped;
     let files = opened.dir.path().to_owned();
     let own = capacity::Own::measure(plan, options);
     let capacity_bytes = own.memory_bytes;
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
-    let awaits_init =
-        options.no_bootstrap && options.is_initial_member() && identity.segment == 0 && !is_marked;
-    bootstrap_marker::record_archive(&opened.dir, options.archive.as_ref().filter(|_| awaits_init));
+    let is_waiting = matches!(decision, Decision::Wait(_) | Decision::Join(_));
+    let awaits_init = is_waiting && options.is_initial_member() && !is_marked;
+    permission::record_archive(&options.data_dir, options.archive.as_ref().filter(|_| awaits_init));
+    let recollection = Recollection::read(&options.data_dir, identity.incarnation);
     let settings = Settings {
         options: options.clone(),
-        fence: fencing::fence_of(options, &identity),
+        fence,
         identity,
         start,
         tls: tls.clone(),
@@ -223,7 +246,12 @@ async fn run_incarnation(
         _ => inbox.limits().log_keep_bytes,
     });
     let (mut replica, writer, disk_state, thread) =
-        restore(options, inbox, metrics, &control.fatal, opened, clock, is_marked)?;
+        restore(options, inbox, metrics, &control.fatal, opened, clock, is_unconfirmed)?;
+    replica.step(clock.now(), Input::Recalled(Box::new(recollection.history.clone())));
+    transport.update_links(|links, _| {
+        recollection.peers.iter().for_each(|(node, process)| links.recall(*node, *process));
+    });
+    view.recollection.send_replace(recollection);
     replica.step(
         clock.now(),
         Input::Capacity(options.id, settings.identity.incarnation, capacity_bytes),
@@ -233,13 +261,13 @@ async fn run_incarnation(
     replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
 
-    if data_loss.is_none() {
+    if !is_greeted {
         transcript::banner(options.id, &addresses).into_iter().for_each(|line| console.print(line));
     }
-    if let Some(warning) = warning {
+    for warning in &warnings {
         warn!("{warning}");
     }
-    if data_loss.is_none() {
+    if !is_greeted {
         if !control.hooks.page.0().is_empty() {
             let scheme = if options.tls.is_some() { "https" } else { "http" };
             info!("the web page is at {scheme}://{}/", options.client_address());
@@ -253,18 +281,8 @@ async fn run_incarnation(
     threads.server = Some(Server::start(&api, listener)?);
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
     threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;
-    tokio::spawn(mark_if_diverged(view.clone(), options.data_dir.clone()));
+    records::start(&api, &files, is_unconfirmed);
     tokio::spawn(announce::run_rounds(transport.clone()));
-    let cluster = settings.identity.cluster;
-    tokio::spawn(fencing::store_successions(transport.clone(), files.clone(), cluster));
-    if let BootstrapMode::Cluster(listed) = &options.mode
-        && !options.is_initial_member()
-    {
-        let settings = settings.clone();
-        let view = view.clone();
-        let transport = transport.clone();
-        tokio::spawn(restored::ask_members(settings, view, transport, listed.clone()));
-    }
     let shared = api.for_driver();
     let fatal = control.fatal.clone();
     let old_entries = writer.old_entries.clone();
@@ -277,6 +295,12 @@ async fn run_incarnation(
     tokio::spawn(monitor.run(metrics.clone(), inbox.reports()));
     tokio::spawn(capacity::follow_memory(settings.clone(), transport.clone()));
     driver.load(state);
+    // Such a node is a voter of a new cluster, unless it turns out to have lost its data.
+    let expects_a_vote = awaits_init
+        && !options.no_bootstrap
+        && !settings.has_quarantined_data
+        && settings.identity.cluster == options.cluster_id(options.initial_members());
+    driver.begin_transcript(expects_a_vote, is_continued);
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
     // so sees their input as one batch.
     let driver = tokio::spawn(driver.run(inbound, disk_state));
@@ -293,13 +317,8 @@ async fn run_incarnation(
     let notifies_systemd = control.hooks.notifies_systemd && systemd::is_enabled();
     tokio::select! {
         () = control.stop.wait() => {}
-        () = transport.stale_directory.wait() => {
-            let reason = Process::OLDER_COPY.to_owned();
-            return Ok(Exit::DataLoss(DataLoss { reason, restored: None }));
-        }
-        reason = corruption.wait() => {
-            return Ok(Exit::DataLoss(DataLoss { reason: reason.clone(), restored: None }));
-        }
+        () = transport.stale_directory.wait() => return Ok(Exit::Stale),
+        reason = corruption.wait() => return Ok(Exit::Corruption(reason.clone())),
         corruption = replay_corruption.wait() => {
             warn!("{corruption}, and the log compares a value in it; starting again to repair it");
             return Ok(Exit::ReplayCorruption);
@@ -313,18 +332,8 @@ async fn run_incarnation(
             );
             return Ok(Exit::NoSpaceForSnapshot);
         }
-        cluster = restored::dialed_by(settings, transport, inbox, &api.restore_orders) => {
-            let reason = restored::REASON.to_owned();
-            return Ok(Exit::DataLoss(DataLoss { reason, restored: Some(cluster) }));
-        }
-        by = view.superseded() => return Err(superseded::mark(&options.data_dir, by)),
-        by = transport.fencing.replaced_by.wait() => {
-            return Err(replaced::mark(&options.data_dir, by));
-        }
+        exit = reconsider::run(&api, &decision) => return Ok(exit),
         error = by_address::removed(settings, view, inbox), if is_by_address => return Err(error),
-        error = by_address::expected_elsewhere(settings, view, transport), if is_by_address => {
-            return Err(error);
-        }
         () = init::requested(settings, view, is_marked) => return Ok(Exit::Init),
         order = api.restore_orders.committed.wait() => {
             return Ok(Exit::Restore(Box::new(order.clone()), Box::new(options.clone())));
@@ -370,12 +379,6 @@ fn reported_settings(options: &NodeOptions, listener: &Listener, quota_bytes: u6
         slow_request_ms: options.slow_request_ms,
         address: options.address.clone(),
     }
-}
-
-/// Marks the data directory once the node has diverged. The process stays up to report its status.
-async fn mark_if_diverged(view: Arc<ReplicaView>, dir: PathBuf) {
-    view.diverged().await;
-    spawn_blocking(move || diverged::mark(&dir));
 }
 
 /// Warns if a host name that looks public resolves only to loopback addresses.
@@ -470,8 +473,7 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
 /// A replica with its writer, and the writer's progress and thread.
 type Restored = (Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>);
 
-/// Restores the replica from the recovered state, and starts its writer thread. `is_marked` is
-/// whether `raft-kv init` has permitted a bootstrap.
+/// Restores the replica from the recovered state, and starts its writer thread.
 fn restore(
     options: &NodeOptions,
     inbox: &Inbox,
@@ -479,17 +481,14 @@ fn restore(
     fatal: &Fatal,
     opened: Opened,
     clock: Clock,
-    is_marked: bool,
+    is_unconfirmed: bool,
 ) -> Result<Restored, NodeError> {
     let Opened { dir, identity, durable, replayed, log, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
-    // An earlier start without --no-bootstrap may have stored the initial members.
-    let must_wait = options.no_bootstrap
-        && !is_marked
-        && durable.entries.is_empty()
-        && durable.snapshot.is_none();
-    let initial_members = identity.initial_members().filter(|_| !must_wait).map(|(id, address)| {
-        Member { id, address: address.to_owned(), incarnation: Incarnation::UNKNOWN }
+    let initial_members = identity.initial_members().map(|(id, address)| Member {
+        id,
+        address: address.to_owned(),
+        incarnation: Incarnation::UNKNOWN,
     });
     let config = Config {
         id: node,
@@ -497,6 +496,7 @@ fn restore(
         initial_members: initial_members.collect(),
         bootstrap_delay: Some(link::Settings::new(&options.timing).redial_delay_max()),
         is_restored: import::is_restored(&options.data_dir),
+        is_unconfirmed,
         no_duplicates: true,
         seed: random()?,
         extensions: Extensions::default(),

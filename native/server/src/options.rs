@@ -15,7 +15,7 @@ use raft_kv_core::config::{
     Timing,
 };
 use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_net::address::{Address, Addresses, parse_listen_address};
+use raft_kv_net::address::{Address, Addresses, host_and_port, is_loopback, parse_listen_address};
 use raft_kv_net::certificates::TlsOptions;
 use raft_kv_net::password::BCRYPT_COSTS;
 use std::path::PathBuf;
@@ -64,6 +64,9 @@ pub struct NodeOptions {
     pub archive: Option<String>,
     /// The data directory.
     pub data_dir: PathBuf,
+    /// Whether nobody has chosen `data_dir`, so that it is the [default](Self::default_data_dir).
+    /// An empty node then starts only if all its addresses are on loopback.
+    pub has_default_data_dir: bool,
     /// A directory on another disk. The node keeps its log in a folder there, which it creates.
     pub wal_dir: Option<PathBuf>,
     /// The timeouts, and whether read leases are enabled.
@@ -192,6 +195,7 @@ impl NodeOptions {
             no_bootstrap: false,
             archive: None,
             data_dir,
+            has_default_data_dir: false,
             timing: Timing { state_check_interval, ..Timing::default() },
             history_retention: Retention::default(),
             memory_bytes: None,
@@ -216,6 +220,29 @@ impl NodeOptions {
     /// The ID of a cluster that is bootstrapped at `addresses`.
     pub(crate) fn cluster_id(&self, addresses: &[String]) -> ClusterId {
         cluster_id(addresses, self.cluster_token.as_ref())
+    }
+
+    /// The data directory of the node `id` if none is given. It is relative to the working directory.
+    pub fn default_data_dir(id: u64) -> PathBuf {
+        format!("raft-data/node-{id}").into()
+    }
+
+    /// The addresses of `--cluster`.
+    pub(crate) fn initial_members(&self) -> &[String] {
+        if let BootstrapMode::Cluster(addresses) = &self.mode { addresses } else { &[] }
+    }
+
+    /// The addresses of `--join`.
+    pub(crate) fn join_addresses(&self) -> &[String] {
+        if let BootstrapMode::Join(addresses) = &self.mode { addresses } else { &[] }
+    }
+
+    /// Whether the node, and all nodes that its flags name, have only loopback addresses.
+    pub(crate) fn is_local(&self) -> bool {
+        let ports = self.ports.iter().filter(|it| !it.is_unix && it.traffic != Traffic::Metrics);
+        let own = ports.map(|port| &port.address).chain([&self.address]);
+        let mut all = own.chain(self.initial_members()).chain(self.join_addresses());
+        all.all(|address| is_loopback(host_and_port(address).0))
     }
 
     /// Whether the node is one of those that `--cluster` lists.

@@ -27,7 +27,7 @@ pub struct Settings {
     pub startup_members: Vec<(NodeId, String)>,
     /// The addresses of the cluster as known at startup.
     pub startup_addresses: Vec<String>,
-    /// Whether the node is an empty initial member that may not bootstrap without a permission.
+    /// Whether the node is an empty initial member that has not decided to create a cluster.
     pub awaits_init: bool,
     /// Whether the node has started with `corrupt-*` files that hold a log or a snapshot.
     pub has_quarantined_data: bool,

@@ -1,9 +1,12 @@
 //! What the driver publishes about the replica, so that other tasks can read it without a request.
 
+use crate::storage::startup::recollection::Recollection;
 use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId, Revision, Term};
-use raft_kv_core::raft::Event;
+use raft_kv_core::fencing::{LastWrite, Standing};
+use raft_kv_core::id::{Incarnation, Index, NodeId, Revision, Term};
+use raft_kv_core::raft::{Configuration, Event};
 use raft_kv_core::replica::{Availability, Replica};
+use raft_kv_core::startup::Halt;
 use raft_kv_core::store::auth::Auth;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,8 +25,43 @@ pub(crate) struct ReplicaView {
     leadership: watch::Sender<(Term, Option<NodeId>)>,
     availability: watch::Sender<Availability>,
     has_started: watch::Sender<bool>,
-    superseded_by: SetOnce<NodeId>,
-    diverged: SetOnce<()>,
+    halted: SetOnce<Halt>,
+    confirmed: SetOnce<()>,
+    /// What the node keeps for its next start.
+    pub(crate) recollection: watch::Sender<Recollection>,
+}
+
+/// An owned [`Standing`].
+#[derive(Clone, Debug, Default)]
+pub struct Position {
+    pub(crate) configuration: Configuration,
+    pub(crate) has_formed: bool,
+    pub(crate) has_data: bool,
+    pub(crate) has_leader: bool,
+    pub(crate) last_write: LastWrite,
+}
+
+impl Position {
+    pub(crate) fn of(replica: &Replica) -> Self {
+        let raft = replica.raft();
+        let is_loaded = !raft.inspect().is_loading();
+        Self {
+            configuration: raft.configuration().clone(),
+            has_formed: raft.inspect().cluster_incarnation() != Incarnation::UNKNOWN,
+            has_data: raft.log().last_index() > Index(0),
+            has_leader: raft.leader().is_some(),
+            last_write: if is_loaded {
+                LastWrite::of(replica.store())
+            } else {
+                LastWrite::default()
+            },
+        }
+    }
+
+    pub(crate) fn standing(&self) -> Standing<'_> {
+        let Self { ref configuration, has_formed, has_data, has_leader, last_write } = *self;
+        Standing { configuration, has_formed, has_data, has_leader, last_write }
+    }
 }
 
 impl ReplicaView {
@@ -49,8 +87,9 @@ impl ReplicaView {
         }
         for event in events {
             match event {
-                Event::Superseded { by } => _ = self.superseded_by.set(*by),
-                Event::Diverged { .. } => _ = self.diverged.set(()),
+                Event::Diverged { .. } => _ = self.halted.set(Halt::Diverged),
+                Event::HoldsLostWrites { .. } => _ = self.halted.set(Halt::LostWrites),
+                Event::Confirmed => _ = self.confirmed.set(()),
                 _ => {}
             }
         }
@@ -114,20 +153,19 @@ impl ReplicaView {
         }
     }
 
-    /// Resolves if this node's cluster was bootstrapped at the addresses of an older one, to the
-    /// member of that cluster that made contact.
-    pub(crate) async fn superseded(&self) -> NodeId {
-        *self.superseded_by.wait().await
-    }
-
     /// Whether the node has stopped serving, because its state differs from the majority's.
     pub(crate) fn has_diverged(&self) -> bool {
-        self.diverged.initialized()
+        self.halted.initialized()
     }
 
-    /// Resolves once the node [has diverged](Self::has_diverged).
-    pub(crate) async fn diverged(&self) {
-        self.diverged.wait().await;
+    /// Resolves once the node [has diverged](Self::has_diverged), to the way in which it has.
+    pub(crate) async fn halted(&self) -> Halt {
+        *self.halted.wait().await
+    }
+
+    /// Resolves once a node that has started unconfirmed is confirmed.
+    pub(crate) async fn confirmed(&self) {
+        self.confirmed.wait().await;
     }
 }
 

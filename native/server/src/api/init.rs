@@ -2,7 +2,7 @@
 
 use crate::api::auth::Remote;
 use crate::settings::Settings;
-use crate::storage::startup::bootstrap_marker::{self, restore_first, salvage_first};
+use crate::storage::startup::permission::{self, restore_first, salvage_first};
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::try_join_all;
 use raft_kv_core::api::ROOT;
@@ -44,8 +44,9 @@ pub(super) fn check_archive(settings: &Settings, ignores_archive: bool) -> Resul
 /// Marks the data directory as `raft-kv init` does, if the node waits for a cluster.
 ///
 /// # Errors
-/// A clause that says why not. Every other initial member must respond and be empty, because the
-/// client may have left out the one that has the cluster's data.
+/// A clause that says why not. A majority of the initial members must respond, and none may have
+/// data. With `--no-bootstrap` all must respond, because `init` is then routine, and the client may
+/// have left out by mistake the one that has the cluster's data.
 pub(super) async fn permit(settings: &Settings) -> Result<(), String> {
     if !settings.awaits_init {
         return Ok(());
@@ -54,15 +55,22 @@ pub(super) async fn permit(settings: &Settings) -> Result<(), String> {
     let options = &settings.tls.connect_options();
     let checks = settings.startup_members.clone().into_iter().map(|(id, address)| async move {
         match raft_kv_client::status(&address, options, PROBE_TIMEOUT).await {
-            Ok((_, status)) if status.last_index == Index(0) => Ok(()),
+            Ok((_, status)) if status.last_index == Index(0) => Ok(None),
             Ok(_) => Err(format!("node {id} at {address} has data")),
-            Err(error) => Err(format!("node {id} at {address} is silent ({})", error.reason())),
+            Err(error) => {
+                Ok(Some(format!("node {id} at {address} is silent ({})", error.reason())))
+            }
         }
     });
-    try_join_all(checks).await?;
+    let silent: Vec<String> = try_join_all(checks).await?.into_iter().flatten().collect();
+    let tolerated =
+        if settings.options.no_bootstrap { 0 } else { settings.startup_members.len() / 2 };
+    if silent.len() > tolerated {
+        return Err(silent.join(" and "));
+    }
     // The node may restart as soon as the marker exists, which ends this task.
     info!(target: "audit", user = ?ROOT, "audit: permit a bootstrap");
-    match spawn_blocking(move || bootstrap_marker::create(&dir, true)).await {
+    match spawn_blocking(move || permission::create(&dir, true)).await {
         Ok(Err(error)) => Err(error.message),
         _ => Ok(()),
     }

@@ -25,7 +25,7 @@ use raft_kv_core::api::{Backups, Caller};
 use raft_kv_core::error::Error;
 use raft_kv_core::error::Limit;
 use raft_kv_core::fair::Purpose;
-use raft_kv_core::raft::RoleName;
+use raft_kv_core::raft::{NotReady, RoleName};
 use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::request::{Stall, Wait};
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics};
@@ -239,6 +239,11 @@ fn consensus(out: &mut Output<'_>, status: &Status) -> fmt::Result {
         stalls.map(|(stall, us)| (vec![("reason", stall.code().to_owned())], us as f64 / 1e6));
     let help = "The time for which the node has not written its log or applied entries, by reason.";
     out.counters("raft_kv_stall_seconds_total", help, stalls)?;
+    let help = "The number of nodes known to hold committed writes that the majority lacks.";
+    out.gauge("raft_kv_lost_writes", help, status.nodes_with_lost_writes().count() as u64)?;
+    let help = "Whether this node may have forgotten something, and has no leader to confirm it.";
+    let is_unconfirmed = status.not_ready.contains(&NotReady::Unconfirmed);
+    out.gauge("raft_kv_unconfirmed", help, u64::from(is_unconfirmed))?;
     let alarms = Alarm::ALL.map(|alarm| {
         (vec![("alarm", alarm.code().to_owned())], u64::from(alarm.is_raised(status)))
     });

@@ -147,7 +147,8 @@ async fn check_other_nodes(
     addresses.extend(plan.members.iter().map(|member| member.address.clone()));
     addresses.extend(initial_members.iter().chain(&plan.source_members).cloned());
     addresses.remove(&api.settings.options.address);
-    let own = fencing.announcement(status);
+    let restarting = || RestoreRefusal::NotYet(format!("node {} is restarting", status.node));
+    let own = fencing.announcement(&api.inbox.position().await.ok_or_else(restarting)?);
     let exchanges = addresses.iter().map(|address| exchange(address, &api.settings.tls, &own));
     let responses = join_all(exchanges).await;
 

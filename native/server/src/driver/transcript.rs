@@ -56,6 +56,11 @@ impl Transcript {
         }
     }
 
+    /// Treats the node as a voter until a configuration says otherwise.
+    pub(crate) fn presume_voter(&mut self) {
+        (self.membership, self.printed_membership) = (Membership::Voter, Membership::Voter);
+    }
+
     /// The line for a node that knows no leader.
     pub(crate) fn waiting_line(&self) -> String {
         match self.membership {
@@ -141,9 +146,8 @@ impl Transcript {
             }
             Event::ForeignLeader { node } => {
                 warn!(
-                    "ignoring node {node}: it leads another cluster that was bootstrapped with the \
-                     same addresses; stop the nodes of the unwanted cluster, move their data \
-                     directories away, and start them with --join and an address of the other one"
+                    "ignoring node {node}: it leads another cluster with the same ID; see \"Two \
+                     clusters\" in docs/operations.md"
                 );
                 None
             }
@@ -159,6 +163,18 @@ impl Transcript {
                 (self.is_leader, self.is_candidate) = (false, false);
                 error!("this node's state after entry {index} differs from the majority's");
                 Some(format!("[{}] Stopped: state differs from the majority", self.role()))
+            }
+            Event::HoldsLostWrites { leader, commit } => {
+                (self.is_leader, self.is_candidate) = (false, false);
+                error!(
+                    "leader {leader} lacks entries up to {commit} that are committed on this node, \
+                     so the majority has lost writes"
+                );
+                Some(format!("[{}] Stopped: holds writes that the majority has lost", self.role()))
+            }
+            Event::Confirmed => {
+                info!("this node is confirmed, and its vote counts again");
+                None
             }
             Event::QuorumLost { lost } => {
                 let lost: Vec<String> = lost.iter().map(ToString::to_string).collect();

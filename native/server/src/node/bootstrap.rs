@@ -1,59 +1,56 @@
-//! Bootstrap: decides at startup which cluster and incarnation this process runs as.
+//! Bootstrap: describes the flags and the data directory to [`decide`], asks the peers, and opens
+//! the directory as it has decided.
+//!
+//! Some things are settled before that:
 //!
 //! | data directory | result |
 //! |---|---|
-//! | empty, and listed in `--cluster` | an initial member of that cluster |
-//! | empty, and unlisted or with `--no-bootstrap` | a new incarnation that waits to be added |
-//! | without a log, after `raft-kv init` | an initial member, even with `--no-bootstrap` |
-//! | without a log, among restored members | a new incarnation that waits to be admitted |
-//! | marked as [superseded], [replaced] or [diverged] | the start is refused |
-//! | recorded with another name or cluster token | the start is refused |
+//! | of another node or cluster, or with another name or cluster token | the start is refused |
 //! | etcd's | [converted](etcd_directory) with etcd's flags, or else refused |
 //! | intact, with `--force-new-cluster` | the only member of a [new cluster](force) |
-//! | intact | the stored incarnation continues |
-//! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
 //!
-//! Nothing is written until all checks have passed, including a [probe](crate::transport::probe) of
-//! the peers.
+//! Otherwise nothing is written until the node has decided to run.
 
 use crate::error::NodeError;
 use crate::identity::{Identity, Origin, random};
+use crate::node::discovery::{KnownCluster, check_join, cluster_at};
 use crate::node::standby::Standby;
-use crate::node::{by_address, fencing, force, restored};
-use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
+use crate::node::{Exit, by_address, force, inquiry, refusal};
+use crate::options::{BootstrapMode, NodeOptions};
 use crate::settings::Tls;
+use crate::storage::startup::confirmation::{self, Doubt};
 use crate::storage::startup::labels::Labels;
+use crate::storage::startup::markers::Marker;
 use crate::storage::startup::recovery::{self, Content, Inspected, Opened};
-use crate::storage::startup::{diverged, etcd_directory, forced, replaced, superseded, wal_dir};
+use crate::storage::startup::{etcd_directory, halt, permission, quarantine, succession, wal_dir};
 use crate::storage::transfer::replace;
-use crate::transport::handshake::introduction;
-use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
-use futures_util::future::join_all;
-use raft_kv_client::ConnectOptions;
-use raft_kv_core::error::{ConfChangeError, Error};
+use raft_kv_core::error::Error;
+use raft_kv_core::fencing::Fence;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
 use raft_kv_core::link::Settings;
-use raft_kv_core::raft::{Configuration, Member};
-use raft_kv_core::wire::{Hello, VERSION, Welcome};
+use raft_kv_core::startup::{self, Answer, Bootstrap, Decision, Directory, Flags, Refusal, decide};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-/// The timeout for each `--join` address when discovering the cluster.
-pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The delay before probing again if a peer reports that this node's id is in use. The previous
+/// The delay before asking again if a peer reports that this node's id is in use. The previous
 /// process may have been killed a moment ago.
-const PROBE_RETRY_DELAY: Duration = Duration::from_millis(100);
+const TAKEN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The delay before probing again while the peers belong to another cluster.
+/// The delay before asking again while another cluster is in the way.
 const OTHER_CLUSTER_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The result of a successful bootstrap.
 #[derive(Debug)]
-pub(crate) struct Bootstrapped {
+pub(super) struct Bootstrapped {
     /// The options, with the node's id [resolved](by_address::resolve).
     pub options: NodeOptions,
+    /// What the node does. It is never [`Decision::Stop`].
+    pub decision: Decision,
+    /// Decides again while the node runs.
+    pub fence: Fence,
+    /// Whether the directory may lack something that the node has promised.
+    pub is_unconfirmed: bool,
     /// The data directory and the recovered state.
     pub opened: Opened,
     /// Identifies this process in its hellos.
@@ -62,402 +59,299 @@ pub(crate) struct Bootstrapped {
     pub peers: Vec<(NodeId, String)>,
     /// The known addresses of the cluster.
     pub addresses: Vec<String>,
-    /// A message for the operator if the directory was repaired or quarantined.
-    pub warning: Option<String>,
+    /// Messages for the operator about the state of the directory.
+    pub warnings: Vec<String>,
 }
 
-/// Why a running node gives up its data directory and restarts as a new incarnation.
-#[derive(Debug)]
-pub(crate) struct DataLoss {
-    /// A human-readable reason.
-    pub reason: String,
-    /// The restored cluster to join instead of the directory's own, if any.
-    pub restored: Option<ClusterId>,
-}
-
-/// What is known about the cluster before the node starts.
-struct KnownCluster {
-    cluster: ClusterId,
-    members: Vec<(NodeId, String)>,
-    /// The addresses to print and to allow as origins.
-    addresses: Vec<String>,
-}
-
-/// Checks the data directory against the flags and the peers, and opens it.
-///
-/// `data_loss` is the reason to quarantine a directory even though it looks intact. `is_marked` is
-/// whether `raft-kv init` has permitted a bootstrap.
+/// Checks the data directory against the flags and the peers, and opens it. `previous` is how the
+/// last run in this process has ended, if there was one.
 ///
 /// # Errors
-/// The directory is unusable or belongs to another node or cluster, the node's id or address is in
-/// use, or no `--join` address responds.
+/// The directory is unusable or belongs to another node or cluster, no `--join` address responds,
+/// or the node has decided to stop.
 pub(super) async fn bootstrap(
     options: &NodeOptions,
     tls: &Tls,
     standby: &mut Standby<'_>,
-    data_loss: Option<&DataLoss>,
-    is_marked: bool,
+    previous: Option<&Exit>,
 ) -> Result<Bootstrapped, NodeError> {
-    let connect = &tls.connect_options();
-    replace::settle(&options.data_dir)?;
-    superseded::check(&options.data_dir)?;
-    diverged::check(&options.data_dir)?;
-    check_replaced(options, connect).await?;
-    let mut is_forced = false;
-    let wal_dir = options.wal_dir.clone();
-    if let BootstrapMode::ByAddress(initial) = &options.mode
-        && etcd_directory::needs_conversion(&options.data_dir)
-    {
-        let progress = standby.begin("converting the data of etcd")?;
-        etcd_directory::convert(options, initial, &progress)?;
+    let (dir, connect) = (&options.data_dir, &tls.connect_options());
+    let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
+    let is_forced = matches!(&options.mode, BootstrapMode::ByAddress(it) if it.is_forced);
+    replace::settle(dir)?;
+    if halt::read(dir)?.is_none() {
+        let may_force = is_forced && !matches!(previous, Some(Exit::Corruption(_) | Exit::Stale));
+        rewrite(options, tls, standby, may_force).await?;
     }
-    wal_dir.iter().try_for_each(|dir| wal_dir::follow(&options.data_dir, dir))?;
-    if let BootstrapMode::ByAddress(initial) = &options.mode {
-        is_forced = initial.is_forced;
-        if is_forced && data_loss.is_none() {
-            force::new_cluster(options, initial.is_address_given, connect, standby).await?;
-        }
-    }
-    let inspected = recovery::inspect(&options.data_dir)?.with_wal_dir(wal_dir.clone());
+    let inspected = recovery::inspect(dir)?.with_wal_dir(options.wal_dir.clone());
     inspected.check_cluster_version(options.cluster_version_max)?;
     inspected.check_commands()?;
     let labels = Labels::new(&options.profile.name, options.cluster_token.as_deref());
-    let labels = labels.check(&options.data_dir, &inspected)?;
-    let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
-    let options = &by_address::resolve(options, connect, &inspected).await?;
+    let labels = labels.check(dir, &inspected)?;
+    // The peers may be restarting at the same moment, so it would take long to ask them again.
+    let (options, mut answers) = match previous {
+        Some(Exit::Decided(resolved, answers)) => ((**resolved).clone(), Some(answers.clone())),
+        _ => (by_address::resolve(options, connect, &inspected).await?, None),
+    };
     let expected_cluster = match &options.mode {
-        BootstrapMode::Cluster(addresses) => Some(cluster_at(options, addresses, &inspected)),
+        BootstrapMode::Cluster(addresses) => Some(cluster_at(&options, addresses, &inspected)),
         BootstrapMode::Join(_) | BootstrapMode::ByAddress(_) => None,
     };
     inspected.check_owner(options.id, expected_cluster)?;
-    let known = KnownCluster::discover(options, connect, &inspected).await?;
+    let mut known = KnownCluster::discover(&options, connect, &inspected).await?;
     inspected.check_owner(options.id, Some(known.cluster))?;
-    check_join(options, tls, &inspected).await?;
+    known.members.retain(|(id, address)| *id != options.id && *address != options.address);
 
-    let mut peers = known.members;
-    peers.retain(|(id, address)| *id != options.id && *address != options.address);
-    let mut restored = data_loss.and_then(|loss| loss.restored);
-    let mut data_loss = match &inspected.content {
-        Content::Corrupt { reason, .. } => Some(reason.clone()),
-        Content::Intact(_) => data_loss.map(|loss| loss.reason.clone()),
-        Content::Empty => None,
-    };
-    // No other member could resync a node that has no address to join at.
-    if let (Some(reason), BootstrapMode::Join(addresses)) = (&data_loss, &options.mode)
-        && addresses.is_empty()
-        && peers.is_empty()
-    {
-        return Err(inspected.sole_member_error(reason));
-    }
-    let random_start = random()? as u32;
+    let mut start = Start::new(&options, inspected, &known, previous)?;
     let deadline = Instant::now() + 2 * Settings::new(&options.timing).silence_timeout;
-    let (identity, start) = loop {
-        let cluster = restored.unwrap_or(known.cluster);
-        let identity = identity(options, cluster, &inspected, data_loss.as_deref(), is_marked)?;
-        let start = StartId::new(identity.starts, random_start);
-        let peer =
-            Some(introduction(&identity, start, &options.address, options.cluster_version_max));
-        let hello = Hello { version: VERSION, cluster: Some(identity.cluster), peer };
-        let responses = probe_peers(&hello, &peers, connect).await;
-        if restored.is_none() && inspected.has_no_log() {
-            restored = restored::among_peers(cluster, options, &responses);
-            if restored.is_some() {
-                data_loss = inspected.cluster().map(|_| restored::REASON.to_owned());
-                continue;
-            }
-        }
-        let is_welcome = responses.iter().any(Result::is_ok);
-        let rejections: Vec<Error> = responses.into_iter().filter_map(Result::err).collect();
-        if rejections.iter().any(|error| matches!(error, Error::ClusterMismatch { .. })) {
-            let may_bootstrap = is_marked || !options.no_bootstrap;
-            let others = &known.addresses;
-            fencing::check_at_startup(options, tls, &inspected, &identity, may_bootstrap, others)
-                .await?;
-        }
-        let is_stale = |error: &Error| matches!(error, Error::OlderCopy { .. });
-        let is_taken = |error: &&Error| matches!(error, Error::NodeTaken { .. });
-        // A peer of another version cannot tell us whether a cluster already exists.
-        let is_foreign = |error: &&Error| {
-            matches!(error, Error::ClusterMismatch { .. } | Error::VersionMismatch { .. })
+    let (decision, answers) = loop {
+        // Some refusals need no answer, and no peer should hear of such a node.
+        let answers = match (answers.take(), decide(&start.flags, &start.directory, &[])) {
+            (Some(answers), _) => answers,
+            (None, Decision::Stop(_)) => Vec::new(),
+            (None, _) => start.ask(tls, &known).await,
         };
-        let is_too_old = |error: &&Error| {
-            matches!(error, Error::Refused { reason: ConfChangeError::TooOld { .. } })
-        };
-        if let Some(too_old) = rejections.iter().find(is_too_old) {
-            return Err(NodeError::identity(too_old.to_string()));
-        } else if data_loss.is_none() && rejections.iter().any(is_stale) {
-            data_loss = Some(Process::OLDER_COPY.to_owned());
-        } else if let Some(taken) = rejections.iter().find(is_taken) {
-            if Instant::now() >= deadline {
-                return Err(NodeError::identity(taken.to_string()));
-            }
-            sleep(PROBE_RETRY_DELAY).await;
-        } else if let (Content::Empty, BootstrapMode::Cluster(_), Some(foreign)) =
-            (&inspected.content, &options.mode, rejections.iter().find(is_foreign))
-            // One welcome is enough: another cluster may have taken over a dead member's address.
-            && !is_welcome
-        {
-            if !is_by_address || !matches!(foreign, Error::ClusterMismatch { .. }) {
-                return Err(NodeError::identity(foreign.to_string()));
+        match decide(&start.flags, &start.directory, &answers) {
+            Decision::Stop(Refusal::Unwelcome(Error::NodeTaken { .. }))
+                if Instant::now() < deadline =>
+            {
+                sleep(TAKEN_RETRY_DELAY).await;
             }
             // As in etcd, a cluster can be rebuilt in place, one member at a time.
-            warn!(
-                "waiting until no member of another cluster answers at the addresses of \
-                 --initial-cluster; to join that cluster instead, give its \
-                 --initial-cluster-token and --initial-cluster-state=existing"
-            );
-            sleep(OTHER_CLUSTER_RETRY_DELAY).await;
-        } else {
-            if let (Content::Empty, Origin::Bootstrapped(_), Some(wal_dir), false) =
-                (&inspected.content, &identity.origin, &wal_dir, is_welcome)
-            {
-                wal_dir::check_unused(&options.data_dir, wal_dir)?;
+            Decision::Stop(refusal) if is_by_address && refusal::is_temporary(&refusal) => {
+                warn!("{}", refusal::waiting_message(&refusal));
+                sleep(OTHER_CLUSTER_RETRY_DELAY).await;
             }
-            break (identity, start);
+            Decision::Stop(refusal) => return Err(start.refuse(&refusal)),
+            _ if startup::is_stale(&answers) => start.on_stale(),
+            decision => break (decision, answers),
         }
     };
-    let path = options.data_dir.display().to_string();
-    let joining = restored.map(|cluster| {
-        format!(
-            "data directory {path} is empty, and the other members were restored from a backup; \
-             joining cluster {cluster} without a vote until the node has caught up"
-        )
-    });
-    let (opened, warning) = match data_loss {
-        None => (inspected.open(identity)?, joining),
-        Some(_) if joining.is_some() && inspected.has_no_log() => {
-            (inspected.quarantine_and_open(identity)?, joining)
-        }
-        Some(reason) => {
-            let warning = format!(
-                "data directory {path} is unusable: {reason}; its files are quarantined as \
-                 corrupt-*, and the node will catch up if the other members have a leader"
-            );
-            (inspected.quarantine_and_open(identity)?, Some(warning))
-        }
-    };
-    forced::record(&opened.dir, is_forced)?;
-    labels.record(&opened.dir);
-    let warning = warning.or_else(|| opened.repair.clone());
-    Ok(Bootstrapped {
-        options: options.clone(),
-        opened,
-        start,
-        peers,
-        addresses: known.addresses,
-        warning,
-    })
-}
-
-/// Refuses a directory that is marked as replaced. A node without data was only kept from creating
-/// a cluster, so it may still join one that is running.
-async fn check_replaced(options: &NodeOptions, connect: &ConnectOptions) -> Result<(), NodeError> {
-    let Err(refusal) = replaced::check(&options.data_dir) else { return Ok(()) };
-    let inspected = recovery::inspect(&options.data_dir)?;
-    if inspected.has_no_log()
-        && let Ok(resolved) = by_address::resolve(options, connect, &inspected).await
-        && matches!(resolved.mode, BootstrapMode::Join(_))
-    {
-        return replaced::clear(&options.data_dir);
+    check_join(&options, connect, &start.inspected).await?;
+    let is_fellow = |answer: &Answer| matches!(answer, Answer::Announced { announcement, .. } if announcement.has_data);
+    if let (Content::Empty, true, Some(wal_dir), false) = (
+        &start.inspected.content,
+        start.flags.is_initial_member() && start.flags.bootstrap != Bootstrap::Forbidden,
+        &options.wal_dir,
+        answers.iter().any(is_fellow),
+    ) {
+        wal_dir::check_unused(dir, wal_dir)?;
     }
-    Err(refusal)
+    let bootstrapped = start.open(decision, known)?;
+    Marker::Forced.of(dir).set(is_forced)?;
+    labels.record(dir);
+    Ok(bootstrapped)
 }
 
-/// Rejects a `--join` for another cluster, or the node would silently rejoin its old one.
-async fn check_join(
+/// Converts etcd's directory, and forces a new cluster, if the node's flags ask for that.
+async fn rewrite(
     options: &NodeOptions,
     tls: &Tls,
-    inspected: &Inspected,
+    standby: &mut Standby<'_>,
+    may_force: bool,
 ) -> Result<(), NodeError> {
-    let (Content::Intact(recovered), BootstrapMode::Join(addresses)) =
-        (&inspected.content, &options.mode)
-    else {
-        return Ok(());
-    };
-    let identity = &recovered.identity;
-    let responding = cluster_ids(addresses, &tls.connect_options()).await;
-    if responding.is_empty() || responding.contains(&identity.cluster) {
-        return Ok(());
+    let initial = if let BootstrapMode::ByAddress(it) = &options.mode { Some(it) } else { None };
+    if let Some(initial) = initial.filter(|_| etcd_directory::needs_conversion(&options.data_dir)) {
+        let progress = standby.begin("converting the data of etcd")?;
+        etcd_directory::convert(options, initial, &progress)?;
     }
-    fencing::check_at_startup(options, tls, inspected, identity, false, addresses).await?;
-    // This node may be the first of its cluster to have been restored.
-    let is_related = responding.iter().any(|other| other.has_same_addresses(identity.cluster));
-    if is_related && !inspected.has_no_log() {
-        return Ok(());
-    }
-    inspected.check_owner(options.id, responding.first().copied())
-}
-
-impl KnownCluster {
-    /// Takes the members from the data directory if it is intact, and otherwise from the flags or
-    /// from a `--join` address.
-    async fn discover(
-        options: &NodeOptions,
-        connect: &ConnectOptions,
-        inspected: &Inspected,
-    ) -> Result<Self, NodeError> {
-        if let Content::Intact(recovered) = &inspected.content {
-            let cluster = recovered.identity.cluster;
-            let configuration = recovered.configuration().filter(|last| !last.members.is_empty());
-            let members: Vec<(NodeId, String)> = match (configuration, &options.mode) {
-                (Some(configuration), _) => members_of(configuration),
-                // The identity of a node that waits to be admitted names no members.
-                (None, BootstrapMode::Cluster(addresses)) => {
-                    (1..).map(NodeId).zip(addresses.iter().cloned()).collect()
-                }
-                (None, _) => recovered
-                    .identity
-                    .initial_members()
-                    .map(|(id, address)| (id, address.to_owned()))
-                    .collect(),
-            };
-            let mut addresses = addresses_of(&members);
-            if addresses.is_empty()
-                && let BootstrapMode::Join(join) = &options.mode
-            {
-                addresses.clone_from(join);
-            }
-            return Ok(Self { cluster, members, addresses });
-        }
-        match &options.mode {
-            BootstrapMode::Cluster(addresses) => Ok(Self {
-                cluster: cluster_at(options, addresses, inspected),
-                members: (1..).map(NodeId).zip(addresses.iter().cloned()).collect(),
-                addresses: addresses.clone(),
-            }),
-            BootstrapMode::Join(addresses)
-            | BootstrapMode::ByAddress(InitialCluster { addresses, .. }) => {
-                let (cluster, configuration) = fetch_configuration(addresses, connect).await?;
-                check_id_and_address(options, &configuration)?;
-                let members = members_of(&configuration);
-                let mut addresses = addresses_of(&members);
-                addresses.retain(|address| *address != options.address);
-                Ok(Self { cluster, members, addresses })
-            }
-        }
-    }
-}
-
-/// The cluster that `--cluster` names: the directory's, if that was bootstrapped or restored at
-/// `addresses`, and otherwise a new one.
-fn cluster_at(options: &NodeOptions, addresses: &[String], inspected: &Inspected) -> ClusterId {
-    let new = options.cluster_id(addresses);
-    inspected.cluster().filter(|own| own.has_same_addresses(new)).unwrap_or(new)
-}
-
-/// The cluster ids of the nodes at `addresses` that respond within the probe timeout.
-pub(super) async fn cluster_ids(addresses: &[String], connect: &ConnectOptions) -> Vec<ClusterId> {
-    let welcomes =
-        addresses.iter().map(|address| raft_kv_client::welcome(address, connect, PROBE_TIMEOUT));
-    join_all(welcomes).await.into_iter().flatten().map(|welcome| welcome.cluster).collect()
-}
-
-/// Fetches the cluster id and configuration from the first address that responds.
-async fn fetch_configuration(
-    addresses: &[String],
-    connect: &ConnectOptions,
-) -> Result<(ClusterId, Configuration), NodeError> {
-    let mut reason = "no address is given".to_owned();
-    let (mut mismatch, mut denial) = (None, None);
-    for address in addresses {
-        match raft_kv_client::status(address, connect, JOIN_TIMEOUT).await {
-            Ok((welcome, status)) => return Ok((welcome.cluster, status.configuration)),
-            Err(raft_kv_client::ClientError::Unreachable { reason: cause, .. }) => reason = cause,
-            Err(raft_kv_client::ClientError::Api(error @ Error::VersionMismatch { .. })) => {
-                mismatch = Some(error);
-            }
-            Err(raft_kv_client::ClientError::Api(error @ Error::Denied { .. })) => {
-                denial = Some(format!("cannot join at {address}: {error}"));
-            }
-            // Without TLS, a node cannot prove that it is one. It learns the other members from
-            // the leader that admits it.
-            Err(raft_kv_client::ClientError::Api(Error::Auth { .. })) => {
-                match raft_kv_client::welcome(address, connect, JOIN_TIMEOUT).await {
-                    Ok(Welcome { cluster, node: id, incarnation, .. }) => {
-                        let member = Member { id, address: address.clone(), incarnation };
-                        let mut configuration = Configuration::default();
-                        configuration.members.insert(id, member);
-                        return Ok((cluster, configuration));
-                    }
-                    Err(error) => reason = error.to_string(),
-                }
-            }
-            Err(error) => reason = error.to_string(),
-        }
-    }
-    if let Some(error) = mismatch {
-        return Err(NodeError::identity(error.to_string()));
-    }
-    if let Some(denial) = denial {
-        return Err(NodeError::other(denial));
-    }
-    Err(NodeError::other(format!(
-        "no node answers at --join {} ({reason}); start one of them or check the addresses",
-        addresses.join(",")
-    )))
-}
-
-/// Rejects a node id or an address that belongs to another member.
-fn check_id_and_address(
-    options: &NodeOptions,
-    configuration: &Configuration,
-) -> Result<(), NodeError> {
-    let NodeOptions { id, address, .. } = options;
-    for member in configuration.members.values() {
-        if member.id == *id && member.address != *address {
-            return Err(NodeError::identity(format!(
-                "node {id} of this cluster is at {}; choose another --id, or listen there",
-                member.address
-            )));
-        }
-        if member.id != *id && member.address == *address {
-            return Err(NodeError::identity(format!(
-                "{address} is the address of node {} of this cluster; choose another --listen",
-                member.id
-            )));
-        }
+    options.wal_dir.iter().try_for_each(|dir| wal_dir::follow(&options.data_dir, dir))?;
+    if let Some(initial) = initial.filter(|_| may_force) {
+        let connect = &tls.connect_options();
+        force::new_cluster(options, initial.is_address_given, connect, standby).await?;
     }
     Ok(())
 }
 
-/// The identity to run as: the stored one with this start counted, or a new incarnation.
-fn identity(
-    options: &NodeOptions,
-    cluster: ClusterId,
-    inspected: &Inspected,
-    data_loss: Option<&str>,
-    is_marked: bool,
-) -> Result<Identity, NodeError> {
-    let is_listed = options.is_initial_member();
-    let origin = match (&inspected.content, &options.mode, data_loss) {
-        // The node joins a restored cluster, which it must not bootstrap again.
-        (_, BootstrapMode::Cluster(addresses), _)
-            if cluster != cluster_at(options, addresses, inspected) =>
-        {
-            Origin::Joined
+/// A node that has read its directory, and has yet to decide.
+struct Start<'a> {
+    options: &'a NodeOptions,
+    inspected: Inspected,
+    flags: Flags,
+    directory: Directory,
+    /// The stored identity with this start counted, or a new incarnation.
+    identity: Identity,
+    /// Tells this process from others with the same start count.
+    nonce: u32,
+    /// Why the stored incarnation cannot continue.
+    corruption: Option<String>,
+    doubt: Option<Doubt>,
+}
+
+impl<'a> Start<'a> {
+    fn new(
+        options: &'a NodeOptions,
+        inspected: Inspected,
+        known: &KnownCluster,
+        previous: Option<&Exit>,
+    ) -> Result<Self, NodeError> {
+        let (dir, cluster) = (&options.data_dir, known.cluster);
+        let (stored, corruption) = match (&inspected.content, previous) {
+            (Content::Empty, _) => (None, None),
+            (Content::Corrupt { reason, .. }, _) | (_, Some(Exit::Corruption(reason))) => {
+                (None, Some(reason.clone()))
+            }
+            (Content::Intact(recovered), _) => (Some(recovered), None),
+        };
+        let flags = Flags {
+            is_directory_assumed: matches!(inspected.content, Content::Empty)
+                && options.has_default_data_dir
+                && !options.is_local(),
+            ..flags(options)
+        };
+        // The cluster of a sole initial member may have grown, but only its data could tell where.
+        let has_peers = match &options.mode {
+            BootstrapMode::Join(addresses) if addresses.is_empty() => !known.members.is_empty(),
+            _ => !(flags.is_initial_member() && flags.initial_members.len() == 1),
+        };
+        let doubt = stored.map_or(Ok(None), |_| confirmation::doubt(dir, &inspected))?;
+        let identity = match stored {
+            Some(recovered) => recovered.identity.clone().started(),
+            None => new_incarnation(options, cluster)?,
+        };
+        let directory = Directory {
+            cluster,
+            content: match corruption {
+                Some(_) => startup::Content::Corrupt { has_peers },
+                None => startup::Content::of(inspected.position().standing()),
+            },
+            // Release 0.4 recorded no place, and gave this origin to every empty initial member.
+            is_founder: identity.origin != Origin::Joined && Marker::Place.of(dir).exists()?,
+            is_doubted: doubt.is_some(),
+            has_quarantined_data: quarantine::has_data(dir),
+            marker: halt::read(dir)?,
+            succession: succession::read(dir, cluster),
+            unfenced_from: halt::unfenced_from(dir)?,
+        };
+        let nonce = random()? as u32;
+        let mut start =
+            Self { options, inspected, flags, directory, identity, nonce, corruption, doubt };
+        if let Some(Exit::Stale) = previous {
+            start.on_stale();
         }
-        (Content::Intact(recovered), BootstrapMode::Cluster(addresses), None)
-            if is_marked
-                && is_listed
-                && recovered.identity.segment == 0
-                && cluster == options.cluster_id(addresses) =>
-        {
-            let origin = Origin::Bootstrapped(addresses.clone());
-            return Ok(Identity { origin, ..recovered.identity.clone().started() });
+        Ok(start)
+    }
+
+    fn id(&self) -> StartId {
+        StartId::new(self.identity.starts, self.nonce)
+    }
+
+    async fn ask(&self, tls: &Tls, known: &KnownCluster) -> Vec<Answer> {
+        let fence = Fence::new(self.flags.clone(), self.directory.clone());
+        let own = fence.announcement(self.inspected.position().standing());
+        inquiry::ask(self.options, tls, (&self.identity, self.id()), &own, known).await
+    }
+
+    /// A peer has seen a later start. It accepts this process once that has a higher count.
+    fn on_stale(&mut self) {
+        self.identity.starts = self.identity.starts.saturating_add(Process::STALE_STARTS);
+        (self.doubt, self.directory.is_doubted) = (Some(Doubt::Stale), true);
+    }
+
+    fn refuse(self, refusal: &Refusal) -> NodeError {
+        if let (Refusal::SoleMemberCorrupt, Some(reason)) = (refusal, &self.corruption) {
+            return self.inspected.sole_member_error(reason);
         }
-        (Content::Intact(recovered), _, None) => return Ok(recovered.identity.clone().started()),
-        (_, BootstrapMode::Cluster(addresses), Some(reason))
-            if is_listed && addresses.len() == 1 =>
-        {
-            return Err(inspected.sole_member_error(reason));
+        drop(self.inspected);
+        refusal::execute(self.options, refusal)
+    }
+
+    /// Opens the directory for what the node has decided to do.
+    fn open(self, decision: Decision, known: KnownCluster) -> Result<Bootstrapped, NodeError> {
+        let start = self.id();
+        let Self { options, inspected, mut flags, mut directory, mut identity, .. } = self;
+        let (dir, path) = (&options.data_dir, options.data_dir.display());
+        let cluster = match decision {
+            Decision::Create => flags.new_cluster,
+            Decision::Join(cluster) => cluster,
+            _ => identity.cluster,
+        };
+        let has_other_cluster = cluster != identity.cluster;
+        if has_other_cluster {
+            identity = new_incarnation(options, cluster)?;
         }
-        (Content::Empty, BootstrapMode::Cluster(addresses), _)
-            if is_listed && (is_marked || !options.no_bootstrap) =>
-        {
-            Origin::Bootstrapped(addresses.clone())
+        let start = if has_other_cluster { StartId::new(1, self.nonce) } else { start };
+        if decision == Decision::Create {
+            identity.origin = Origin::Bootstrapped(flags.initial_members.clone());
+        } else if !matches!(decision, Decision::Resume { .. }) {
+            identity.origin = Origin::Joined;
         }
-        _ => Origin::Joined,
+        let mut warnings = Vec::new();
+        let doubt = self.doubt.filter(|_| !has_other_cluster);
+        if let Some(doubt) = doubt {
+            // The repair of the log destroys the evidence, and so does the new place.
+            Marker::Unconfirmed.of(dir).set(true)?;
+            warnings.extend((!known.members.is_empty()).then(|| unconfirmed(options, doubt)));
+        }
+        let is_replaced = has_other_cluster && inspected.cluster().is_some();
+        let opened = if self.corruption.is_some() || is_replaced {
+            inspected.quarantine_and_open(identity)?
+        } else {
+            inspected.open(identity)?
+        };
+        if let Some(reason) = &self.corruption {
+            warnings.push(format!(
+                "data directory {path} is unusable: {reason}; its files are quarantined as \
+                 corrupt-*, and the node will catch up if the other members have a leader"
+            ));
+        } else if has_other_cluster && cluster != flags.new_cluster {
+            warnings.push(format!(
+                "data directory {path} is empty, and the other members were restored from a \
+                 backup; joining cluster {cluster} without a vote until the node has caught up"
+            ));
+        }
+        warnings.extend(opened.repair.clone());
+        confirmation::record_place(dir, opened.identity.segment.max(1));
+        Marker::Unconfirmed.of(dir).set(doubt.is_some())?;
+        // A fence does not hold a node without data, and must not apply to the data that it gets.
+        halt::clear_fence(dir)?;
+
+        flags.is_directory_assumed = false;
+        directory = Directory {
+            cluster,
+            is_founder: decision == Decision::Create,
+            // The replica keeps the doubt from here on.
+            is_doubted: false,
+            has_quarantined_data: quarantine::has_data(dir),
+            marker: None,
+            succession: directory.succession.filter(|_| !has_other_cluster),
+            ..directory
+        };
+        Ok(Bootstrapped {
+            options: options.clone(),
+            decision,
+            fence: Fence::new(flags, directory),
+            is_unconfirmed: doubt.is_some(),
+            opened,
+            start,
+            peers: known.members,
+            addresses: known.addresses,
+            warnings,
+        })
+    }
+}
+
+/// What the resolved `options` and `raft-kv init` have told the node.
+fn flags(options: &NodeOptions) -> Flags {
+    let initial_members = options.initial_members().to_vec();
+    let bootstrap = if permission::exists(&options.data_dir, options.archive.is_some()) {
+        Bootstrap::Permitted
+    } else if options.no_bootstrap {
+        Bootstrap::Forbidden
+    } else {
+        Bootstrap::Unanimous
     };
+    Flags {
+        node: options.id,
+        address: options.address.clone(),
+        new_cluster: options.cluster_id(&initial_members),
+        initial_members,
+        bootstrap,
+        is_directory_assumed: false,
+    }
+}
+
+fn new_incarnation(options: &NodeOptions, cluster: ClusterId) -> Result<Identity, NodeError> {
     Ok(Identity {
         cluster,
         node: options.id,
@@ -465,14 +359,16 @@ fn identity(
         salt: random()? as u32,
         starts: 1,
         segment: 0,
-        origin,
+        origin: Origin::Joined,
     })
 }
 
-fn members_of(configuration: &Configuration) -> Vec<(NodeId, String)> {
-    configuration.members.values().map(|member| (member.id, member.address.clone())).collect()
-}
-
-fn addresses_of(members: &[(NodeId, String)]) -> Vec<String> {
-    members.iter().map(|(_, address)| address.clone()).collect()
+fn unconfirmed(options: &NodeOptions, doubt: Doubt) -> String {
+    format!(
+        "data directory {0} {1}, so this node is unconfirmed; a leader confirms it at once, and \
+         without one its vote counts only if all voters are up, or after raft-kv confirm \
+         --data-dir {0}",
+        options.data_dir.display(),
+        doubt.describe()
+    )
 }

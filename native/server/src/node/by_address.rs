@@ -7,13 +7,12 @@
 //! | without a log | existing | that of the member at the node's address |
 //! | corrupt | any | the same |
 
-use super::bootstrap::JOIN_TIMEOUT;
+use super::discovery::JOIN_TIMEOUT;
 use crate::error::NodeError;
 use crate::inbox::Inbox;
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::settings::Settings;
 use crate::storage::startup::recovery::{Content, Inspected};
-use crate::transport::Transport;
 use crate::transport::probe::same_endpoint;
 use crate::view::ReplicaView;
 use futures_util::future::join_all;
@@ -23,7 +22,6 @@ use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::raft::Member;
 use raft_kv_core::request::{Reply, Request, Status};
 use std::collections::BTreeSet;
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -162,33 +160,6 @@ pub(super) async fn announce_readiness(view: Arc<ReplicaView>) {
         sleep(READINESS_POLL_INTERVAL).await;
     }
     info!("ready to serve client requests");
-}
-
-/// Resolves if another cluster dials a node that is about to bootstrap one alone.
-///
-/// kubeadm's first member lists only itself, however the cluster has grown or been restored since.
-/// With a lost disk, it would serve an empty store. `options` are the resolved ones.
-pub(super) async fn expected_elsewhere(
-    settings: &Settings,
-    view: &ReplicaView,
-    transport: &Transport,
-) -> NodeError {
-    let options = &settings.options;
-    if matches!(&options.mode, BootstrapMode::Cluster(all) if all.len() == 1) {
-        let is_other = |it: &ClusterId| {
-            *it != ClusterId::default() && !it.has_same_addresses(settings.identity.cluster)
-        };
-        let _ = transport.rejected_cluster.subscribe().wait_for(is_other).await;
-        if view.known_commit().0 == 0 {
-            return NodeError::identity(
-                "a running cluster has a member at this address, so no new one was created; to \
-                 rejoin it, empty the data directory, list all members in --initial-cluster and \
-                 set --initial-cluster-state=existing"
-                    .to_owned(),
-            );
-        }
-    }
-    pending().await
 }
 
 /// Resolves once the cluster has removed this node. Its id is never used again, so it must stop.

@@ -8,13 +8,13 @@
 //! The flag acts only at the first start that has it. If it stays in a unit file, it would
 //! otherwise split the cluster at the first restart after other members have been added.
 
-use super::bootstrap::JOIN_TIMEOUT;
+use super::discovery::JOIN_TIMEOUT;
 use super::standby::Standby;
 use crate::error::NodeError;
 use crate::identity::{Identity, random};
 use crate::options::NodeOptions;
-use crate::storage::startup::forced;
 use crate::storage::startup::labels::Labels;
+use crate::storage::startup::markers::Marker;
 use crate::storage::startup::recovery::{self, Content};
 use crate::storage::transfer::{export, import, replace};
 use futures_util::future::join_all;
@@ -38,7 +38,7 @@ pub(super) async fn new_cluster(
     connect: &ConnectOptions,
     standby: &mut Standby<'_>,
 ) -> Result<(), NodeError> {
-    let (dir, marker) = (&options.data_dir, forced::marker(&options.data_dir));
+    let (dir, marker) = (&options.data_dir, Marker::Forced.of(&options.data_dir));
     let inspected = recovery::inspect(dir)?;
     let Content::Intact(recovered) = &inspected.content else { return Ok(()) };
     let (identity, Some(configuration)) = (&recovered.identity, recovered.configuration()) else {
@@ -53,7 +53,7 @@ pub(super) async fn new_cluster(
     let intent = if is_copy && has_moved { Intent::Copy } else { Intent::Replacement };
     if !is_copy && configuration.members.keys().eq([&identity.node]) {
         return Ok(());
-    } else if marker.exists() || identity.starts == 0 {
+    } else if marker.exists()? || identity.starts == 0 {
         warn!(
             "ignoring --force-new-cluster, because the previous start had it too, or the data has \
              just been restored; remove the flag, or, to drop the other members, start once \

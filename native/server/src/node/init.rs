@@ -1,12 +1,14 @@
-//! `raft-kv init`: the one-time permission to bootstrap, for nodes that run with `--no-bootstrap`.
+//! `raft-kv init`: the one-time permission to bootstrap without an answer from every initial
+//! member, and in spite of `--no-bootstrap`.
 //!
-//! The command leaves a [marker](bootstrap_marker) in the data directory, as `raft-cli init` does
+//! The command leaves a [marker](permission) in the data directory, as `raft-cli init` does
 //! over the network. A node that starts with the marker acts as an initial member, and a waiting
 //! node restarts when the marker appears. The node removes it as soon as the cluster has committed
 //! an entry.
 
 use crate::settings::Settings;
-use crate::storage::startup::bootstrap_marker;
+use crate::storage::startup::markers::Marker;
+use crate::storage::startup::permission;
 use crate::storage::transfer::upload;
 use crate::view::ReplicaView;
 use std::future::pending;
@@ -29,34 +31,22 @@ pub(super) async fn requested(settings: &Settings, view: &ReplicaView, was_marke
             options.data_dir.display()
         );
     }
-    if is_waiting {
-        let (source, flag) = options.archive.as_ref().map_or(("BACKUP", ""), |it| (it, " --empty"));
-        info!(
-            "the data directory is empty, so this node waits for an existing cluster; if all nodes \
-             have lost their data, run `raft-cli restore {source}`; to create a new, empty \
-             cluster, run `raft-cli init{flag}`, or `raft-kv init{flag} --data-dir {}` on every \
-             initial member",
-            options.data_dir.display()
-        );
-    }
     if is_waiting || was_marked {
         let mut archive = options.archive.as_ref().filter(|_| is_waiting);
         while view.known_commit().0 == 0 {
-            // This comes first, because the marker is empty for a moment.
-            let is_present = bootstrap_marker::exists(&options.data_dir, false);
+            let is_present = permission::exists(&options.data_dir, false);
             sleep(POLL_INTERVAL).await;
-            if is_waiting && bootstrap_marker::exists(&options.data_dir, options.archive.is_some())
-            {
+            if is_waiting && permission::exists(&options.data_dir, options.archive.is_some()) {
                 info!("restarting as an initial member, as init requested");
                 return;
             } else if let Some(url) = archive.take_if(|_| is_present) {
-                warn!("ignoring raft-kv init, because {}", bootstrap_marker::restore_first(url));
+                warn!("ignoring raft-kv init, because {}", permission::restore_first(url));
             }
         }
         let dir = options.data_dir.clone();
         let clean_up = move || {
             upload::discard(&dir);
-            bootstrap_marker::remove(&dir)
+            Marker::Bootstrap.of(&dir).remove()
         };
         if let Ok(Err(error)) = spawn_blocking(clean_up).await {
             warn!(%error, "cannot remove the file `bootstrap` from the data directory; delete it");

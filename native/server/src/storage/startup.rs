@@ -2,17 +2,17 @@
 //!
 //! [`recovery`] reads the log and the checkpoint, detects corruption and repairs the effects of a
 //! crash. [`wal_dir`] keeps the log on another disk, and [`etcd_directory`] recognizes etcd's data.
-//! [`quarantine`] finds the files that an earlier start has set aside. The other modules each keep
-//! one small file, with which a start tells a later one what happened.
+//! [`quarantine`] finds the files that an earlier start has set aside. The other modules give a
+//! meaning to the [`markers`], with which a start or an operator tells a later start something.
 
-pub(crate) mod bootstrap_marker;
-pub(crate) mod diverged;
+pub(crate) mod confirmation;
 pub(crate) mod etcd_directory;
-pub(crate) mod forced;
+pub(crate) mod halt;
 pub(crate) mod labels;
+pub(crate) mod markers;
+pub(crate) mod permission;
 pub(crate) mod quarantine;
+pub(crate) mod recollection;
 pub(crate) mod recovery;
-pub(crate) mod replaced;
 pub(crate) mod succession;
-pub(crate) mod superseded;
 pub(crate) mod wal_dir;

@@ -63,13 +63,9 @@ pub(crate) async fn serve_peer(
             transport.rejected_cluster.send_replace(cluster);
         }
         websocket::close_with_error(socket, Encoding::Binary, error).await;
-        let Some((cluster, peer)) = other.zip(claimed) else { return };
+        let Some(peer) = claimed.filter(|_| other.is_some()) else { return };
         if is_peer_at(&transport, &peer.address, certificate.as_ref()).await {
             transport.fencing.report(|fence| fence.on_mismatch(&peer.address));
-        }
-        // An empty node may join that cluster, so a client must not be able to name one.
-        if check_peer(&transport, &peer, certificate).await.is_ok() {
-            transport.cluster_of_peer.send_replace(cluster);
         }
     }
 }

@@ -7,14 +7,11 @@ use crate::settings::Tls;
 use crate::transport::Transport;
 use crate::transport::authenticate::{is_dialed_peer, is_peer_at};
 use crate::transport::dial::open_at;
+use crate::view::Position;
 use futures_util::SinkExt as _;
 use futures_util::future::join_all;
-use raft_kv_core::api::Caller;
-use raft_kv_core::fencing::{
-    Announcement, Fence, ForeignNode, ROUND_INTERVAL, Standing, Succession, Verdict,
-};
-use raft_kv_core::id::Index;
-use raft_kv_core::request::{Reply, Request, Status};
+use raft_kv_core::fencing::{Announcement, Fence, ForeignNode, Succession};
+use raft_kv_core::startup::{Answer, Decision};
 use raft_kv_core::wire::Frame;
 use raft_kv_net::tls::RemoteCertificate;
 use raft_kv_net::websocket::{self, Encoding, HANDSHAKE_TIMEOUT, Socket};
@@ -22,23 +19,23 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::net::lookup_host;
-use tokio::sync::{Notify, SetOnce, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
+use tracing::warn;
 
 /// How long an exchange may take, from the lookup of the name to the response.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A node's fence, and what it has decided.
+/// A node's fence, and what it has heard.
 #[derive(Debug)]
 pub(crate) struct Fencing {
     fence: Mutex<Fence>,
     /// Notified when the fence may no longer be idle.
     reported: Notify,
+    /// Sent after each round and each announcement, even if it is unchanged.
     foreign_nodes: watch::Sender<Vec<ForeignNode>>,
     /// The succession that the node must store, once it has learned one.
     pub(crate) learned: watch::Sender<Option<Succession>>,
-    /// Set if the node must stop, to the announcement that says so.
-    pub(crate) replaced_by: SetOnce<Announcement>,
 }
 
 /// The other side's half of an exchange.
@@ -56,7 +53,6 @@ impl Fencing {
             reported: Notify::new(),
             foreign_nodes: watch::Sender::default(),
             learned: watch::Sender::default(),
-            replaced_by: SetOnce::new(),
         }
     }
 
@@ -80,36 +76,57 @@ impl Fencing {
         self.lock().contacts().cloned().collect()
     }
 
-    /// What a node with this `status` announces.
-    pub(crate) fn announcement(&self, status: &Status) -> Announcement {
-        self.lock().announcement(standing(status))
+    /// What a node at this `position` announces.
+    pub(crate) fn announcement(&self, position: &Position) -> Announcement {
+        self.lock().announcement(position.standing())
     }
 
-    fn receive(&self, status: &Status, other: Announcement, dialed: Option<&str>) {
-        let mut fence = self.lock();
-        match fence.receive(standing(status), &other, dialed) {
-            Verdict::Continue => {}
-            Verdict::Remember(succession) => _ = self.learned.send_replace(Some(succession)),
-            Verdict::Stop => _ = self.replaced_by.set(other),
+    /// A receiver that sees a change whenever the [answers](Self::answers) may have changed.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<ForeignNode>> {
+        let mut receiver = self.foreign_nodes.subscribe();
+        receiver.mark_changed();
+        receiver
+    }
+
+    /// See [`Fence::answers`].
+    pub(crate) fn answers(&self) -> Vec<Answer> {
+        self.lock().answers()
+    }
+
+    /// See [`Fence::decide`].
+    pub(crate) fn decide(&self, position: &Position, answers: &[Answer]) -> Decision {
+        self.lock().decide(position.standing(), answers)
+    }
+
+    fn receive(&self, position: &Position, other: Announcement, called: Option<&str>) {
+        if let Some(succession) = self.lock().receive(position.standing(), other, called) {
+            self.learned.send_replace(Some(succession));
         }
-        self.foreign_nodes.send_replace(fence.foreign_nodes(standing(status)));
+        self.publish(position);
         self.reported.notify_one();
     }
-}
 
-fn standing(status: &Status) -> Standing<'_> {
-    Standing {
-        configuration: &status.configuration,
-        is_committed: status.configuration_index <= status.commit_index,
-        has_data: status.last_index > Index(0),
-        has_leader: status.leader.is_some(),
+    /// Publishes the foreign nodes, and logs each cluster that is new among them.
+    fn publish(&self, position: &Position) {
+        let present = self.lock().foreign_nodes(position.standing());
+        let earlier = self.foreign_nodes.send_replace(present.clone());
+        let is_new = |it: &&ForeignNode| earlier.iter().all(|known| known.cluster != it.cluster);
+        if let Some(other) = present.iter().find(is_new).filter(|_| position.has_data) {
+            warn!(
+                "node {} at {} belongs to cluster {}, which is {}; the two refuse each other; \
+                 check the members' addresses, and see raft-cli doctor",
+                other.node,
+                other.address.escape_debug(),
+                other.cluster,
+                other.relation.describe()
+            );
+        }
     }
-}
 
-async fn own_status(transport: &Transport) -> Option<Box<Status>> {
-    match transport.inbox.call(Caller::Node, Request::Status).await {
-        Ok(Reply::Status(status)) => Some(status),
-        _ => None,
+    /// Whether an authenticated peer has lately announced exactly this.
+    fn has_heard(&self, other: &Announcement) -> bool {
+        let is_same = |answer: &Answer| matches!(answer, Answer::Announced { announcement, .. } if **announcement == *other);
+        self.answers().iter().any(is_same)
     }
 }
 
@@ -117,26 +134,28 @@ async fn own_status(transport: &Transport) -> Option<Box<Status>> {
 pub(crate) async fn run_rounds(transport: Arc<Transport>) {
     let fencing = &transport.fencing;
     loop {
-        while fencing.lock().is_idle() {
+        let pause = fencing.lock().pause();
+        let Some(pause) = pause else {
             fencing.reported.notified().await;
-        }
-        if let Some(status) = own_status(&transport).await {
-            let addresses = fencing.lock().begin_round(standing(&status));
-            let foreign_nodes = fencing.lock().foreign_nodes(standing(&status));
-            fencing.foreign_nodes.send_replace(foreign_nodes);
-            let own = fencing.announcement(&status);
+            continue;
+        };
+        if let Some(position) = transport.inbox.position().await {
+            let addresses = fencing.lock().begin_round(position.standing());
+            fencing.publish(&position);
+            let own = fencing.announcement(&position);
             join_all(addresses.iter().map(|address| call(&transport, address, &own))).await;
         }
-        sleep(ROUND_INTERVAL).await;
+        sleep(pause).await;
     }
 }
 
 async fn call(transport: &Transport, address: &str, own: &Announcement) {
-    let response = exchange(address, &transport.settings.tls, own).await;
-    if let Some(response) = response.filter(|response| response.is_from_peer)
-        && let Some(status) = own_status(transport).await
+    let Some(response) = exchange(address, &transport.settings.tls, own).await else { return };
+    // A node may have the rights of a peer only in the certificate with which it dials.
+    if (response.is_from_peer || transport.fencing.has_heard(&response.announcement))
+        && let Some(position) = transport.inbox.position().await
     {
-        transport.fencing.receive(&status, response.announcement, Some(address));
+        transport.fencing.receive(&position, response.announcement, Some(address));
     }
 }
 
@@ -168,12 +187,12 @@ pub(super) async fn respond(
     other: Announcement,
     certificate: Option<RemoteCertificate>,
 ) {
-    let Some(status) = own_status(transport).await else { return };
-    let response = frame(transport.fencing.announcement(&status));
+    let Some(position) = transport.inbox.position().await else { return };
+    let response = frame(transport.fencing.announcement(&position));
     let sending = socket.send(websocket::encode(&response, Encoding::Binary));
     let _ = websocket::with_send_timeout(HANDSHAKE_TIMEOUT, sending).await;
     if is_peer_at(transport, &other.address, certificate.as_ref()).await {
-        transport.fencing.receive(&status, other, None);
+        transport.fencing.receive(&position, other, None);
     }
 }
 

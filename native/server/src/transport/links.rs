@@ -63,8 +63,6 @@ pub(crate) struct Transport {
     pub(crate) stale_directory: SetOnce<()>,
     /// The last other cluster that has dialed this node's address, even without a proof of that.
     pub(crate) rejected_cluster: watch::Sender<ClusterId>,
-    /// The last other cluster that an authenticated peer has named.
-    pub(crate) cluster_of_peer: watch::Sender<ClusterId>,
 }
 
 #[derive(Debug)]
@@ -120,7 +118,6 @@ impl Transport {
             metrics,
             stale_directory: SetOnce::new(),
             rejected_cluster: watch::Sender::default(),
-            cluster_of_peer: watch::Sender::default(),
         }
     }
 
@@ -198,6 +195,7 @@ impl Transport {
             info!(node = %peer.node, "established TCP streaming connection with remote peer");
         }
         self.metrics.peers.on_linked(peer.node);
+        self.view.recollection.send_if_modified(|known| known.on_linked(peer.node, peer.process()));
         self.fencing.report(|fence| fence.on_linked(&peer.address));
     }
 

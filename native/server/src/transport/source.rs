@@ -54,7 +54,7 @@ pub async fn survey_source(
     let listening = Vec::from_iter(join_all(connections).await.into_iter().flatten());
     let (tls, advice) = match tls.map(load).transpose() {
         Ok(peers) => (Tls { peers, ..Tls::default() }, "check the TLS flags".to_owned()),
-        Err(TlsError(reason)) => (Tls::default(), reason),
+        Err(error) => (Tls::default(), error.to_string()),
     };
     let answers = join_all(listening.iter().map(|address| ask(address, &tls, succession))).await;
     for (address, answer) in listening.into_iter().zip(answers) {

@@ -16,13 +16,21 @@ use tonic::Status;
 /// How long a call tries to catch up with the leader before it uses the node's own state.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// All alarms that a node reports. Those that nobody has raised end with their cause.
+/// All alarms that a node reports. Those that nobody has raised end with their cause. Clients take
+/// any alarm for a cluster that refuses writes, so one that stops nothing is left out.
 pub(super) fn reported(status: &request::Status) -> BTreeSet<Alarm> {
     let is_full = status.store.is_full() || status.disk == DiskHealth::Full;
     let no_space = is_full.then_some(Alarm { kind: AlarmKind::NoSpace, node: status.node });
     let suspects = status.state_check.suspects.iter();
     let corrupt = suspects.map(|node| Alarm { kind: AlarmKind::Corrupt, node: *node });
-    status.alarms.iter().copied().chain(no_space).chain(corrupt).collect()
+    status
+        .alarms
+        .iter()
+        .copied()
+        .filter(|alarm| alarm.stops_writes())
+        .chain(no_space)
+        .chain(corrupt)
+        .collect()
 }
 
 impl Backend {
@@ -64,7 +72,7 @@ impl Backend {
 fn member(Alarm { kind, node }: Alarm) -> pb::AlarmMember {
     let alarm = match kind {
         AlarmKind::NoSpace => AlarmType::Nospace,
-        AlarmKind::Corrupt => AlarmType::Corrupt,
+        AlarmKind::Corrupt | AlarmKind::LostWrites => AlarmType::Corrupt,
     };
     pb::AlarmMember { member_id: node.0, alarm: alarm.into() }
 }

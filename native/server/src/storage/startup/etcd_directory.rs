@@ -10,6 +10,7 @@ use crate::options::{InitialCluster, NodeOptions};
 use crate::storage::files::datadir::{DataDir, create_directory, io_error, sync_directory};
 use crate::storage::files::layout::{self, SNAP, WAL, member};
 use crate::storage::files::name::{IDENTITY, own_files};
+use crate::storage::startup::markers::Marker;
 use crate::storage::startup::wal_dir;
 use crate::storage::system::limits::measure_disks;
 use crate::storage::system::old_copies::ETCD_FOLDER as KEPT;
@@ -143,7 +144,7 @@ pub(in crate::storage) fn read(root: &Path, progress: &Progress) -> Result<Backu
 fn has_run(dir: &DataDir) -> io::Result<bool> {
     let text = match fs::read_to_string(dir.path().join(IDENTITY)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let is_marked = dir.path().join(import::RESTORED).exists();
+            let is_marked = Marker::Restored.within(dir.path()).path().exists();
             return Ok(!is_marked && own_files(dir.path())?.next().is_some());
         }
         // Any other error must stop the conversion, which deletes the node's files.

@@ -4,18 +4,14 @@
 //! a new cluster" would therefore join the original one, and take over its member (etcd #3379,
 //! #11084). Another name or token gives that mistake away. Another address does not, because a
 //! member may move.
+//!
+//! The marker has the lines `name=NAME` and `token=TOKEN`, and an operator may edit it.
 
 use crate::error::NodeError;
-use crate::storage::files::datadir::{DataDir, io_error};
-use crate::storage::files::layout;
+use crate::storage::startup::markers::Marker;
 use crate::storage::startup::recovery::Inspected;
-use std::fs;
-use std::io::{self, Write as _};
 use std::path::Path;
 use tracing::warn;
-
-/// A text file that an operator may edit, with the lines `name=NAME` and `token=TOKEN`.
-const FILE: &str = "labels";
 
 /// The labels of a member, with special characters escaped. One that is not set is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,12 +35,7 @@ impl Labels {
         if inspected.has_no_log() {
             return Ok(self);
         }
-        let file = layout::member(dir).join(FILE);
-        let text = match fs::read(&file) {
-            Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(io_error("read", &file, &error)),
-        };
+        let text = Marker::Labels.of(dir).read()?.unwrap_or_default();
         let field =
             |key| text.lines().rev().find_map(|line| line.strip_prefix(key)).map(str::to_owned);
         let name = field("name=").filter(|name| !name.is_empty());
@@ -63,23 +54,21 @@ impl Labels {
     }
 
     /// Stores the labels if they are new. A node with a full disk must start nevertheless.
-    pub(crate) fn record(&self, dir: &DataDir) {
-        let (file, Self { name, token }) = (dir.path().join(FILE), self);
+    pub(crate) fn record(&self, dir: &Path) {
+        let (file, Self { name, token }) = (Marker::Labels.of(dir), self);
         let text = format!("name={name}\ntoken={token}\n");
-        let is_recorded = match fs::read_to_string(&file) {
-            Ok(recorded) => recorded == text,
-            Err(_) => name.is_empty() && token.is_empty(),
+        let is_recorded = match file.read() {
+            Ok(Some(recorded)) => recorded == text,
+            _ => name.is_empty() && token.is_empty(),
         };
-        if !is_recorded
-            && let Err(error) = dir.store(&file, |output| output.write_all(text.as_bytes()))
-        {
-            warn!(%error, "cannot write the file `{FILE}`; never start a copy of this directory");
+        if !is_recorded && let Err(error) = file.write(&text) {
+            warn!(%error, "cannot write the file `labels`; never start a copy of this directory");
         }
     }
 }
 
 fn mismatch(dir: &Path, key: &str, given: &str, recorded: &str) -> NodeError {
-    let file = layout::member(dir).join(FILE);
+    let file = Marker::Labels.of(dir);
     let dir = dir.display();
     let label = if key == "name" { key } else { "cluster token" };
     NodeError::identity(format!(
@@ -89,6 +78,6 @@ fn mismatch(dir: &Path, key: &str, given: &str, recorded: &str) -> NodeError {
          FILE with the new --name, --initial-cluster, --initial-advertise-peer-urls and \
          --initial-cluster-token, and an empty --data-dir; to move the member, keep its {label}; \
          to change it on purpose, add the line {key}={given} to {}",
-        file.display()
+        file.path().display()
     ))
 }

@@ -7,15 +7,13 @@ use crate::error::NodeError;
 use crate::storage::files::datadir::{DataDir, create_directory, create_private, io_error};
 use crate::storage::files::layout::{self, member};
 use crate::storage::files::name::{IDENTITY, Name, QUARANTINE_PREFIX, own_files};
+use crate::storage::startup::markers::Marker;
 use raft_kv_core::id::Incarnation;
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use tracing::debug;
-
-/// The file that names the incarnation of the cluster whose data the directory has.
-pub(in crate::storage) const CLUSTER_FILE: &str = "cluster-incarnation";
 
 /// A directory keeps the files of its first and of its latest quarantine.
 const GENERATIONS: usize = 2;
@@ -30,7 +28,7 @@ pub(crate) fn has_data(dir: &Path) -> bool {
 ///
 /// A resync makes up for them only if it is complete, and comes from their own cluster. The ID does
 /// not tell that, because wiped members create an empty cluster with the same one. A node without
-/// quarantined data therefore notes the incarnation in [`CLUSTER_FILE`]. If that note is lost, the
+/// quarantined data therefore notes the incarnation in a marker. If that note is lost, the
 /// files stay.
 ///
 /// # Errors
@@ -41,19 +39,14 @@ pub(in crate::storage) fn on_membership(
     is_voter: bool,
 ) -> io::Result<Vec<PathBuf>> {
     let quarantined = dir.quarantined_files()?;
-    let path = dir.path().join(CLUSTER_FILE);
+    let marker = Marker::ClusterIncarnation.within(dir.path());
     let note = format!("{incarnation}\n");
-    let is_noted = fs::read_to_string(&path).is_ok_and(|noted| noted == note);
+    let is_noted = marker.read().is_ok_and(|noted| noted.as_ref() == Some(&note));
     let is_identity = |file: &PathBuf| file.to_string_lossy().ends_with(IDENTITY);
     if !is_noted && !quarantined.iter().all(is_identity) {
         return Ok(Vec::new());
     }
-    let write = || {
-        let mut file = create_private(&path)?;
-        file.write_all(note.as_bytes())?;
-        file.sync_all()
-    };
-    if !is_noted && let Err(error) = write() {
+    if !is_noted && let Err(error) = marker.write(&note) {
         debug!(%error, "cannot note the cluster's incarnation");
     }
     Ok(if is_voter { quarantined } else { Vec::new() })

@@ -28,6 +28,7 @@ use crate::storage::files::name::{IDENTITY, QUARANTINE_PREFIX};
 use crate::storage::log::old_entries::FoundLog;
 use crate::storage::startup::{etcd_directory, wal_dir};
 use crate::storage::transfer::import;
+use crate::view::Position;
 use listing::Listing;
 use raft_kv_core::api::{Command, Write};
 use raft_kv_core::error::ConfChangeError;
@@ -218,6 +219,19 @@ impl Inspected {
         }
     }
 
+    /// The position of a node that has yet to start on this directory.
+    pub(crate) fn position(&self) -> Position {
+        let Content::Intact(recovered) = &self.content else {
+            return Position { has_data: !self.has_no_log(), ..Position::default() };
+        };
+        Position {
+            configuration: recovered.configuration().cloned().unwrap_or_default(),
+            has_formed: recovered.has_formed(),
+            has_data: !self.has_no_log(),
+            ..Position::default()
+        }
+    }
+
     /// Checks that the directory is empty or belongs to `node` and, if given, to `cluster`.
     ///
     /// # Errors
@@ -337,7 +351,7 @@ impl Inspected {
         })
     }
 
-    /// The error for a corrupt or stale directory of a node that was started as a one-node cluster.
+    /// The error for a corrupt directory of a node that was started as a one-node cluster.
     /// The cluster may have grown since, but only the untrusted directory could tell where it is.
     pub fn sole_member_error(&self, reason: &str) -> NodeError {
         corruption_error(

@@ -6,12 +6,13 @@ use crate::storage::startup::recovery::{
     self, Content, READ_CHUNK_BYTES, RecoveredState, RecoveryError, Salvaged, StoredSnapshot,
     unsupported_error,
 };
-use crate::storage::startup::{diverged, quarantine};
+use crate::storage::startup::{halt, quarantine};
 use raft_kv_backup::Progress;
 use raft_kv_backup::{Backup, Scratch, Source};
 use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{EntryId, NodeId};
+use raft_kv_core::startup::Halt;
 use raft_kv_core::wal::{ReplayError, Snapshot};
 use raft_kv_net::clock::format_time;
 use std::cell::Cell;
@@ -94,15 +95,12 @@ pub fn salvage(
 /// [warning](Backup::warnings) that says what is lost.
 ///
 /// # Errors
-/// The directory is in use, unreadable, corrupt, diverged, of another version, or holds no state.
+/// The directory is in use, unreadable, corrupt, of another version, or holds no state.
 pub fn read(
     path: &Path,
     salvages: bool,
     progress: &Progress,
 ) -> Result<(NodeId, Backup), NodeError> {
-    diverged::check(path).map_err(|_| {
-        corrupt(path, "its state differs from the majority's, as its file `diverged` records")
-    })?;
     let no_state = || {
         if quarantine::has_data(path) {
             return NodeError::other(format!(
@@ -178,6 +176,11 @@ pub fn read(
         return Err(no_state());
     }
     let mut warnings = Vec::from_iter(corruption.map(|reason| loss(&reason, &state)));
+    warnings.extend((halt::read(path)? == Some(Halt::Diverged)).then(|| {
+        "the node has stopped because its state differed from the majority's, so compare this \
+         state with theirs before you restore it"
+            .to_owned()
+    }));
     if salvages {
         warnings.extend(state.store.delete_unreadable_keys().map(|keys| lost_keys(&keys)));
     } else if let Err(corruption) = state.store.verify_values() {

@@ -7,11 +7,12 @@ use crate::error::NodeError;
 use crate::identity::{Identity, Origin, random};
 use crate::storage::files::data::DataFiles;
 use crate::storage::files::datadir::{
-    DataDir, create_marker, create_private, fill_with_zeros, io_error, is_present,
+    DataDir, create_private, fill_with_zeros, io_error, is_present,
 };
 use crate::storage::files::layout::{self, SNAP, WAL};
 use crate::storage::files::name::own_files;
 use crate::storage::files::received_value_limits;
+use crate::storage::startup::markers::Marker;
 use crate::storage::startup::succession;
 use crate::storage::system::limits::{measure_disks, measure_volume};
 use crate::storage::system::old_copies;
@@ -28,12 +29,6 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The name of the marker, an empty file in `member`.
-const MARKER: &str = "restoring";
-
-/// An empty file in `member` if the node began with a restored state.
-pub(in crate::storage) const RESTORED: &str = "restored";
-
 /// The directory that exists at the root of an otherwise empty file system.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -42,12 +37,12 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// Whether the node of the data directory `path` began with a restored state.
 pub(crate) fn is_restored(path: &Path) -> bool {
-    layout::member(path).join(RESTORED).exists()
+    Marker::Restored.of(path).exists() == Ok(true)
 }
 
 /// Whether a restore into `path` has begun and not finished.
 pub(in crate::storage) fn is_unfinished(path: &Path) -> io::Result<bool> {
-    is_present(&layout::files(path).join(MARKER))
+    is_present(Marker::Restoring.of(path).path())
 }
 
 /// Checks that no restore into `path` was interrupted.
@@ -84,7 +79,7 @@ pub fn check_target(path: &Path) -> Result<(), NodeError> {
     let is_free = || {
         let is_empty = fs::read_dir(&member)?
             .all(|entry| entry.is_ok_and(|entry| !is_data(&entry.file_name())));
-        io::Result::Ok(is_empty || member.join(MARKER).is_file())
+        io::Result::Ok(is_empty || is_unfinished(path)?)
     };
     match is_free() {
         Ok(false) => {}
@@ -163,10 +158,10 @@ pub fn create(
     check_target(path)?;
     let dir = Arc::new(dir.prepare_member()?);
     let write = || {
-        create_marker(dir.path(), MARKER)?;
+        let marker = Marker::Restoring.within(dir.path());
+        marker.write("")?;
         write_files(&dir, cluster, node, progress)?;
-        fs::remove_file(dir.path().join(MARKER))?;
-        dir.sync()
+        marker.remove()
     };
     write().map_err(|error| {
         NodeError::other(format!(
@@ -211,7 +206,7 @@ pub(in crate::storage) fn write_files(
         commit: last.index,
         ..DiskWrite::default()
     };
-    create_marker(dir.path(), RESTORED)?;
+    Marker::Restored.within(dir.path()).write("")?;
     succession::write(dir.path(), cluster, &succession)?;
     own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
     let data_files = DataFiles::offline(dir)?;

@@ -12,10 +12,9 @@ use crate::storage::files::datadir::{
 use crate::storage::files::layout::{self, MEMBER, SNAP, WAL, member};
 use crate::storage::files::name::{IDENTITY, Name, own_files};
 use crate::storage::files::undo;
-use crate::storage::startup::bootstrap_marker::ARCHIVE;
 use crate::storage::startup::etcd_directory;
 use crate::storage::startup::recovery::{self, Content};
-use crate::storage::startup::{quarantine, replaced, succession, wal_dir};
+use crate::storage::startup::{markers, quarantine, succession, wal_dir};
 use crate::storage::system::old_copies::RESTORE_PREFIX;
 use crate::storage::transfer::{export, import};
 use raft_kv_backup::{Backup, NewCluster, NewerWrites, Progress};
@@ -28,19 +27,8 @@ use std::{fs, io};
 /// The folder in which the new `member` is written.
 const STAGING: &str = "member.replacement";
 
-/// The files of `member` that have no [`Name`], and say nothing without a log.
-const MARKERS: [&str; 10] = [
-    "labels",
-    "raft-kv.history",
-    "superseded",
-    "diverged",
-    "restoring",
-    SNAP,
-    ARCHIVE,
-    replaced::MARKER,
-    succession::FILE,
-    quarantine::CLUSTER_FILE,
-];
+/// The files of `member` that have no [`Name`], are no markers, and say nothing without a log.
+const OTHER_FILES: [&str; 2] = ["raft-kv.history", SNAP];
 
 /// The node whose files a restore would move aside.
 #[derive(Clone, Debug)]
@@ -187,7 +175,7 @@ pub(in crate::storage) fn delete_if_empty(aside: &Path) -> bool {
     if files.iter().any(|(name, _)| *name == Name::Quarantined) {
         return false;
     }
-    let others = MARKERS.map(|name| member.join(name));
+    let others = markers::NAMES.iter().chain(&OTHER_FILES).map(|name| member.join(name));
     for file in files.into_iter().map(|(_, file)| file).chain(others) {
         let _ = fs::remove_file(file);
     }

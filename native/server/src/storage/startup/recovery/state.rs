@@ -9,6 +9,7 @@ use crate::storage::files::datadir::{DataDir, fill_with_zeros};
 use crate::storage::files::reads::is_missing;
 use crate::storage::log::old_entries::FoundLog;
 use raft_kv_core::config::ValueLimits;
+use raft_kv_core::id::Incarnation;
 use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
 use raft_kv_core::values::CorruptFile;
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
@@ -126,6 +127,19 @@ impl RecoveredState {
         newest.or_else(|| self.durable.snapshot.as_ref().map(|meta| &meta.configuration))
     }
 
+    /// Whether a configuration that names the cluster's incarnation is known to be committed.
+    pub(super) fn has_formed(&self) -> bool {
+        let Durable { snapshot, entries, commit, .. } = &self.durable;
+        let base = snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
+        let committed = entries.iter().take(commit.0.saturating_sub(base) as usize);
+        let logged = committed.filter_map(|entry| match &entry.payload {
+            Payload::Configuration(configuration) => Some(&**configuration),
+            Payload::Noop | Payload::Command(_) => None,
+        });
+        let mut all = snapshot.iter().map(|meta| &meta.configuration).chain(logged);
+        all.any(|configuration| configuration.cluster_incarnation != Incarnation::UNKNOWN)
+    }
+
     /// Fsyncs everything that was recovered. A killed process may have left writes in the page
     /// cache only, and the node is about to treat them as durable and delete older snapshots.
     pub(super) fn sync(&self, dir: &DataDir, listing: &Listing) -> io::Result<()> {
@@ -160,7 +174,8 @@ impl RecoveredState {
         later.try_for_each(|(_, file)| fs::remove_file(file))?;
         dir.sync()?;
         Ok(Some(format!(
-            "cleared a torn write after the end of the log, at byte {} of segment {}",
+            "cleared {} the end of the log, at byte {} of segment {}",
+            if tail.is_last_record_corrupt { "a corrupt record at" } else { "a torn write after" },
             tail.offset,
             last.unwrap_or_default()
         )))

@@ -5,23 +5,16 @@
 
 use crate::error::NodeError;
 use crate::identity::Identity;
-use crate::storage::files::datadir::{DataDir, create_empty, create_private, io_error};
+use crate::storage::files::datadir::{create_empty, io_error};
 use crate::storage::files::layout;
 use crate::storage::files::name::IDENTITY;
+use crate::storage::startup::markers::Marker;
 use crate::storage::startup::quarantine;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::Path;
-
-/// The name of the marker, a file that may have the text [`EMPTY`]. It is beside `member`, which
-/// only the node may create, because the operator may be another user.
-const MARKER: &str = "bootstrap";
+use std::{fs, io};
 
 /// The marker's content if the operator wants an empty cluster even if there is an archive.
 const EMPTY: &str = "empty\n";
-
-/// The file in `member` with the URL of a waiting node's archive, for `raft-kv init` to see.
-pub(in crate::storage) const ARCHIVE: &str = "archive";
 
 /// The message for an operator who would create an empty cluster beside the archive at `url`.
 pub(crate) fn restore_first(url: &str) -> String {
@@ -42,18 +35,15 @@ pub(crate) fn salvage_first(dir: &Path) -> String {
 }
 
 /// Records the archive of a node that waits for a cluster, or that it has none or does not wait.
-pub(crate) fn record_archive(dir: &DataDir, url: Option<&String>) {
-    let file = dir.path().join(ARCHIVE);
+pub(crate) fn record_archive(dir: &Path, url: Option<&String>) {
+    let file = Marker::Archive.of(dir);
     // Without the file, the node still ignores a marker that lacks the text.
-    let _ = match url {
-        Some(url) => dir.store(&file, |file| file.write_all(url.as_bytes())),
-        None => fs::remove_file(file),
-    };
+    let _ = url.map_or_else(|| file.remove(), |url| file.write(url));
 }
 
-/// Permits a node with `no_bootstrap` to create a cluster, by durably marking `dir`. That is
-/// created if it is missing, and a node may be running in it. Returns `false`, and changes nothing,
-/// if the directory already has a log.
+/// Permits a node to create a cluster without an answer from every initial member, and in spite of
+/// `no_bootstrap`, by durably marking `dir`. That is created if it is missing, and a node may be
+/// running in it. Returns `false`, and changes nothing, if the directory already has a log.
 ///
 /// # Errors
 /// The directory cannot be read or written, or it has quarantined data or its node an archive,
@@ -66,35 +56,19 @@ pub fn create(dir: &Path, ignores_archive: bool) -> Result<bool, NodeError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(io_error("read", dir, &error)),
     }
-    if !ignores_archive && let Ok(url) = fs::read_to_string(layout::member(dir).join(ARCHIVE)) {
+    if !ignores_archive && let Ok(Some(url)) = Marker::Archive.of(dir).read() {
         return Err(NodeError::options(restore_first(&url)));
     }
     if !ignores_archive && quarantine::has_data(dir) {
         return Err(NodeError::options(salvage_first(dir)));
     }
-    let created = create_private(&dir.join(MARKER)).and_then(|mut file| {
-        file.write_all(if ignores_archive { EMPTY.as_bytes() } else { b"" })?;
-        file.sync_all()?;
-        File::open(dir)?.sync_all()
-    });
+    let created = Marker::Bootstrap.of(dir).write(if ignores_archive { EMPTY } else { "" });
     created.map(|()| true).map_err(|error| io_error("write to", dir, &error))
 }
 
 /// Whether `dir` is marked, in a way that counts for a node that `has_archive` or not.
 pub(crate) fn exists(dir: &Path, has_archive: bool) -> bool {
     // The length tells, and the node may not be allowed to read the operator's file.
-    dir.join(MARKER)
-        .metadata()
-        .is_ok_and(|marker| marker.is_file() && (!has_archive || marker.len() > 0))
-}
-
-/// Durably removes the marker, if there is one.
-///
-/// # Errors
-/// The directory cannot be written.
-pub(crate) fn remove(dir: &Path) -> io::Result<()> {
-    match fs::remove_file(dir.join(MARKER)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| File::open(dir)?.sync_all()),
-    }
+    let marker = Marker::Bootstrap.of(dir).path().metadata();
+    marker.is_ok_and(|marker| marker.is_file() && (!has_archive || marker.len() > 0))
 }

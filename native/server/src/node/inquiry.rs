@@ -1,0 +1,61 @@
+//! Gathers the answers on which a node decides, before it has written anything.
+
+use crate::identity::Identity;
+use crate::node::discovery::KnownCluster;
+use crate::options::NodeOptions;
+use crate::settings::Tls;
+use crate::transport::announce::exchange;
+use crate::transport::handshake::introduction;
+use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
+use futures_util::future::join_all;
+use raft_kv_core::fencing::Announcement;
+use raft_kv_core::id::{Incarnation, StartId};
+use raft_kv_core::startup::Answer;
+use raft_kv_core::wire::{Hello, VERSION};
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use tokio::time::timeout;
+
+/// Sends the hello of this process to the `known` members, and its `own` announcement to all nodes
+/// that may have a say. Those that are silent give no answer.
+pub(super) async fn ask(
+    options: &NodeOptions,
+    tls: &Tls,
+    (identity, start): (&Identity, StartId),
+    own: &Announcement,
+    known: &KnownCluster,
+) -> Vec<Answer> {
+    let peer = Some(introduction(identity, start, &options.address, options.cluster_version_max));
+    let hello = Hello { version: VERSION, cluster: Some(identity.cluster), peer };
+    let mut addresses = BTreeSet::from_iter(known.addresses.iter().chain(options.join_addresses()));
+    // A replacement does not begin while its source has a leader.
+    let succession = own.succession.iter().filter(|_| own.incarnation == Incarnation::UNKNOWN);
+    let replacing = succession.filter(|succession| succession.replaces(succession.source));
+    addresses.extend(replacing.flat_map(|succession| &succession.source_addresses));
+    addresses.remove(&options.address);
+    let exchanges = addresses.into_iter().map(async |address| {
+        let response = timeout(PROBE_TIMEOUT, exchange(address, tls, own)).await.ok()??;
+        let announcement = Box::new(response.announcement);
+        let called = Some(address.clone());
+        response.is_from_peer.then_some(Answer::Announced { called, announcement })
+    });
+    let connect = tls.connect_options();
+    let (probes, announcements) =
+        tokio::join!(probe_peers(&hello, &known.members, &connect), join_all(exchanges));
+    let refusals = probes.into_iter().filter_map(Result::err).map(Answer::Refused);
+    refusals.chain(announcements.into_iter().flatten()).chain(missing_siblings(options)).collect()
+}
+
+/// The answers for initial members that would have their default data directory beside this
+/// node's, and have none.
+pub(super) fn missing_siblings(options: &NodeOptions) -> Vec<Answer> {
+    if !options.has_default_data_dir || !options.is_local() {
+        return Vec::new();
+    }
+    let is_missing = |(id, _): &(u64, &String)| {
+        let found = NodeOptions::default_data_dir(*id).symlink_metadata();
+        found.is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    };
+    let missing = (1..).zip(options.initial_members()).filter(is_missing);
+    missing.map(|(_, address)| Answer::NoDirectory(address.clone())).collect()
+}
