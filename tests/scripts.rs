@@ -29,6 +29,7 @@
 //!     bootstrap                  nodes start without knowing each other's incarnations
 //!     no_duplicates              nodes assume that the network never duplicates messages
 //!     no_pre_vote                turns pre-vote off; likewise `no_check_quorum`
+//!     testimonies                nodes compare their histories, and a start brings new links
 //!   node 1 log=1,1,4 term=5      sets the initial log (entry terms), term and vote (`vote=2`)
 //!
 //! Time
@@ -63,6 +64,8 @@
 //!                                for the node's next start
 //!   restart 1                    starts the node from its disk
 //!   restart 1 unloaded, load 1   starts the node without loading its snapshot; loads it
+//!   restart 1 unconfirmed        starts the node as if its disk had been copied
+//!   confirm 1                    confirms it, as an operator would
 //!   wipe 1                       erases a stopped node's disk; it restarts as if bootstrapping
 //!   corrupt 1                    like `wipe`, but the node detects the loss and waits to rejoin
 //!   backup 1, restore 1          copies the disk; puts the copy back into the stopped node
@@ -113,6 +116,7 @@
 //!   log, store, members          the entries; the keys; the configuration
 //!   history                      the store's revisions and size, and the snapshot's index
 //!   space                        the store's memory, with garbage, and its limits
+//!   alarms                       the raised alarms
 //!   version                      the cluster version
 //!   incarnations                 the admitted incarnations as id:incarnation. A node's first
 //!                                incarnation equals its id, and each data loss adds 100

@@ -556,6 +556,7 @@ impl Replica {
         if to != self.state.config.id || !(is_known || may_be_leader) {
             return;
         }
+        self.state_checks.on_heard(from, incarnation);
         match body {
             PeerBody::Raft(message) => {
                 if let Some(refusal) =

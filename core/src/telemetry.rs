@@ -12,7 +12,7 @@ pub mod node_history;
 pub use clients::ClientUsage;
 
 use crate::id::NodeId;
-use crate::raft::{AppendResult, Body, Event};
+use crate::raft::{AppendResult, Body, Event, VoteRejection};
 use crate::replica::{Effects, Envelope, PeerBody, Replica};
 use crate::request::Status;
 use crate::time::Instant;
@@ -150,7 +150,9 @@ impl MessageKind {
         match body {
             Body::RequestVote { pre_vote: true, .. } => Self::PreVote,
             Body::RequestVote { .. } => Self::Vote,
-            Body::RequestVoteReply { rejection: None, .. } => Self::VoteGranted,
+            Body::RequestVoteReply {
+                rejection: None | Some(VoteRejection::Unconfirmed), ..
+            } => Self::VoteGranted,
             Body::RequestVoteReply { .. } => Self::VoteRejected,
             Body::AppendEntries { entries, .. } if entries.is_empty() => Self::Heartbeat,
             Body::AppendEntries { entries, .. } => Self::Entries { count: entries.len() as u64 },

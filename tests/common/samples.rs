@@ -12,7 +12,7 @@ use raft_kv_core::api::{
 use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
 use raft_kv_core::error::{AlarmKind, AuthError, ConfChangeError, Error, Limit};
 use raft_kv_core::fair::Flow;
-use raft_kv_core::fencing::{Announcement, ForeignNode, Succession};
+use raft_kv_core::fencing::{self, Announcement, ForeignNode, Intent, LastWrite, Succession};
 use raft_kv_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
@@ -23,7 +23,7 @@ use raft_kv_core::raft::{
 };
 use raft_kv_core::replica::storage::DiskCapacity;
 use raft_kv_core::replica::{
-    PeerBody, QuotaMessage, SpeedMessage, StateCheckId, StateCheckMessage,
+    Leadership, PeerBody, QuotaMessage, SpeedMessage, StateCheckId, StateCheckMessage, Testimony,
 };
 use raft_kv_core::request::{
     Applied, Changed, Consistency, EntryContent, EntrySummary, FollowerProgress, FollowerStatus,
@@ -31,6 +31,7 @@ use raft_kv_core::request::{
     Status, StoreStatus, TxnLimits,
 };
 use raft_kv_core::request::{ValueStatus, Wait, Waits};
+use raft_kv_core::store::restore::Bump;
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
 use raft_kv_core::telemetry::mass_delete::MassDelete;
 use raft_kv_core::telemetry::node_history::{
@@ -44,6 +45,8 @@ use raft_kv_core::wire::{
 };
 
 const ALARM: api::Alarm = api::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
+
+const LAST_WRITE: LastWrite = LastWrite { revision: Revision(701), time: POINT.time };
 
 const LEASE: LeaseId = LeaseId(0x1ea5e);
 
@@ -116,6 +119,7 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.push(("permit empty bootstrap".to_owned(), Frame::PermitEmptyBootstrap));
     frames.extend(recovery_frames());
     frames.extend(auth_frames());
+    frames.extend(reports_of_version_8());
     frames
 }
 
@@ -125,18 +129,19 @@ fn recovery_frames() -> Vec<(String, Frame)> {
         needed_bytes: 1 << 30,
         cluster: ClusterId(7),
         members: vec![Member::new(NodeId(1), "db1:8001")],
-        bump: raft_kv_core::store::restore::Bump::ToClock(Revision(9)),
+        bump: Bump::ToClock(Revision(9)),
+        intent: Intent::Replacement,
         source: ClusterId(6),
         source_members: addresses("db2"),
         abandoned: addresses("db3"),
     };
-    let order = RestoreOrder { checksum: "sum".into(), plan: plan.clone() };
+    let copy = RestorePlan { bump: Bump::By(9), intent: Intent::Copy, ..plan.clone() };
+    let order = RestoreOrder { checksum: "sum".into(), plan: copy };
     let succession = Succession {
-        restored_at: POINT.time,
-        source: Lineage { cluster: Incarnation(3), first_cluster: Incarnation(2) },
-        addresses: addresses("db1"),
-        predecessors: vec![ClusterId(6)],
-        former_addresses: addresses("db2"),
+        intent: Intent::Replacement,
+        source: Incarnation(3),
+        source_cluster: ClusterId(6),
+        source_addresses: addresses("db2"),
     };
     let announcement = Announcement {
         cluster: ClusterId(7),
@@ -144,9 +149,11 @@ fn recovery_frames() -> Vec<(String, Frame)> {
         node: NodeId(1),
         address: "db1:8001".to_owned(),
         has_data: true,
+        has_quarantined_data: false,
         has_leader: true,
         members: addresses("db1"),
         succession: Some(succession),
+        last_write: LAST_WRITE,
     };
     let refused = |refusal| Frame::RestoreAccepted(Err(refusal));
     let survivors = vec![(NodeId(4), "db4:8001".to_owned())];
@@ -160,6 +167,45 @@ fn recovery_frames() -> Vec<(String, Frame)> {
         ("announce", Frame::Announce(announcement.into())),
     ];
     frames.map(|(name, frame)| (name.to_owned(), frame)).into()
+}
+
+/// Returns the frames that [`Frame::downgrade`] changes, each with what version 7 lacks.
+pub(crate) fn reports_of_version_8() -> Vec<(String, Frame)> {
+    let status = Status {
+        not_ready: vec![NotReady::Unconfirmed, NotReady::LostWrites],
+        alarms: vec![ALARM, api::Alarm { kind: AlarmKind::LostWrites, node: NodeId(3) }],
+        ..status()
+    };
+    let events = [Event::Confirmed, Event::HoldsLostWrites { leader: NodeId(2), commit: Index(9) }];
+    let mut report = StatusReport { status: status.clone(), ..status_report() };
+    report.events.extend(events.clone());
+    let mut history = node_history();
+    let first = history.events[0].clone();
+    history.events.extend(events.map(|it| Record { event: NodeEvent::Raft(it), ..first.clone() }));
+    let relations = [
+        fencing::Relation::Source,
+        fencing::Relation::Copy,
+        fencing::Relation::Replacement,
+        fencing::Relation::RivalReplacement,
+        fencing::Relation::Other,
+    ];
+    let foreign_nodes = relations.map(|relation| ForeignNode {
+        node: NodeId(4),
+        address: "db4:8001".to_owned(),
+        cluster: ClusterId(6),
+        has_leader: false,
+        relation,
+        last_write: LAST_WRITE,
+    });
+    let diagnostics = Diagnostics { foreign_nodes: foreign_nodes.into(), ..diagnostics() };
+    let response = Ok(Reply::Status(status.into()));
+    let frames = [
+        ("response status", Frame::Response { id: 7, response }),
+        ("status report", Frame::StatusReport(report.into())),
+        ("history", Frame::History(history.into())),
+        ("diagnostics", Frame::Diagnostics(diagnostics.into())),
+    ];
+    frames.map(|(name, frame)| (format!("{name} of version 8"), frame)).into()
 }
 
 fn auth_frames() -> Vec<(String, Frame)> {
@@ -373,9 +419,26 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
         ("request", StateCheckMessage::Request),
         ("start", StateCheckMessage::Start(check)),
         ("hash", StateCheckMessage::Hash { check, hash: 0x1234_5678 }),
+        ("hash of copy", StateCheckMessage::HashOfCopy { check, hash: 0x1234_5678 }),
     ] {
         bodies.push((format!("state check {name}"), PeerBody::StateCheck(message)));
     }
+    let past = Leadership { term: Term(4), first: Index(700), previous_term: Term(2), nonce: 8 };
+    let testimony = Testimony {
+        cluster: Incarnation(1),
+        term: Term(5),
+        commit: EntryId::new(4, 899),
+        leaderships: vec![past],
+        current: Some(Leadership {
+            term: Term(5),
+            first: Index(901),
+            previous_term: Term(4),
+            ..past
+        }),
+        has_quorum: true,
+        is_question: false,
+    };
+    bodies.push(("testimony".to_owned(), PeerBody::Testimony(testimony.into())));
     bodies
 }
 
@@ -417,6 +480,7 @@ fn messages() -> Vec<(&'static str, Body)> {
             reply(false, Some(VoteRejection::VoterNotAdmitted)),
         ),
         ("RequestVoteReply other log", reply(false, Some(VoteRejection::LacksCommitted))),
+        ("RequestVoteReply unconfirmed", reply(false, Some(VoteRejection::Unconfirmed))),
         (
             "AppendEntries heartbeat",
             Body::AppendEntries {
@@ -921,12 +985,7 @@ fn diagnostics() -> Diagnostics {
             fsync: Some(Latency { count: 9, p50_us: 512, p99_us: 2_048 }),
             failovers: vec![Term(4)],
         },
-        foreign_nodes: vec![ForeignNode {
-            node: NodeId(4),
-            address: "db4:8001".to_owned(),
-            cluster: ClusterId(6),
-            has_leader: false,
-        }],
+        foreign_nodes: Vec::new(),
         has_quarantined_data: true,
     }
 }

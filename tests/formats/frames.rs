@@ -1,11 +1,12 @@
 //! Tests of the wire format.
 
 use crate::heap::peak_of;
-use crate::samples::{configuration, frames, requests, responses};
+use crate::samples::{configuration, frames, reports_of_version_8, requests, responses};
 use crate::{flip_every_bit, golden, hex};
 use raft_kv_core::api::{DEPTH_MAX, ELEMENTS_MAX};
-use raft_kv_core::raft::Configuration;
-use raft_kv_core::request::Request;
+use raft_kv_core::fencing::{ForeignNode, LastWrite, Relation};
+use raft_kv_core::raft::{Configuration, NotReady};
+use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::wire::{
     DecodeError, Frame, HANDSHAKE_VERSION, VERSION, VERSION_MIN, is_handshake,
 };
@@ -42,6 +43,36 @@ fn frames_round_trip() {
         let json = serde_json::to_string(&frame).expect("frames encode");
         assert_eq!(serde_json::from_str::<Frame>(&json).expect("frames decode"), frame, "{name}");
     }
+}
+
+#[test]
+fn downgraded_report_has_only_what_version_7_knows() {
+    for (name, frame) in reports_of_version_8() {
+        let downgraded = |version| {
+            let mut frame = frame.clone();
+            frame.downgrade(version);
+            frame
+        };
+        assert_eq!(downgraded(8), frame, "{name}");
+        let is_base = |(base, _): &(String, Frame)| name == format!("{base} of version 8");
+        let (_, mut expected) = frames().into_iter().find(is_base).expect("there is a sample");
+        match &mut expected {
+            Frame::Response { response: Ok(Reply::Status(status)), .. } => {
+                status.not_ready = vec![NotReady::Diverged];
+            }
+            Frame::StatusReport(report) => report.status.not_ready = vec![NotReady::Diverged],
+            _ => {}
+        }
+        assert_eq!((downgraded(7), expected.version()), (expected, 7), "{name}");
+    }
+}
+
+/// Support bundles of release 0.4 hold these.
+#[test]
+fn foreign_node_without_a_relation_is_of_another_cluster() {
+    let json = r#"{"node":4,"address":"db4:8001","cluster":"6","has_leader":false}"#;
+    let node: ForeignNode = serde_json::from_str(json).expect("it decodes");
+    assert_eq!((node.relation, node.last_write), (Relation::Other, LastWrite::default()));
 }
 
 #[test]

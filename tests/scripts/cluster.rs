@@ -3,13 +3,13 @@
 
 use crate::disk::{Disk, SALT};
 use crate::show;
-use raft_kv_core::api::{Caller, WatchRequest};
+use raft_kv_core::api::{CLUSTER_VERSION_MAX, Caller, WatchRequest};
 use raft_kv_core::config::{Config, Extensions, Limits, Timing};
 use raft_kv_core::fair::{Demand, Flow, Holder};
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::{Durable, Entry};
 use raft_kv_core::replica::{
-    Dropped, Effects, Envelope, Fetch, Fetched, Input, Job, LogRead, Replica,
+    Dropped, Effects, Envelope, Fetch, Fetched, Input, Job, LogRead, Recall, Replica,
 };
 use raft_kv_core::request::Request;
 use raft_kv_core::store::Accounts;
@@ -34,6 +34,8 @@ pub(crate) struct Cluster {
     requests: BTreeMap<Ticket, Request>,
     /// The settings that all nodes share.
     template: Config,
+    /// If the nodes compare their histories, the versions that `supports` has announced.
+    versions: Option<BTreeMap<NodeId, u32>>,
     trace: Vec<String>,
     pub(crate) memory: Memory,
 }
@@ -58,8 +60,9 @@ impl Accounts for Memory {
 #[derive(Default)]
 pub(crate) struct Host {
     disk: Disk,
-    /// The disk and incarnation saved by `backup`.
-    backup: Option<(Disk, Incarnation)>,
+    recall: Recall,
+    /// What `backup` has saved.
+    backup: Option<(Disk, Recall, Incarnation)>,
     wal: Option<Wal>,
     /// Whether the node serves entries from its disk, since a `keep` command.
     keeps_log: bool,
@@ -142,14 +145,44 @@ impl Cluster {
         let template =
             Config { no_duplicates, extensions, timing, limits, ..config(NodeId(1), 0, false) };
         let (testbed, held, stepped, requests, trace, memory) = Default::default();
-        let mut cluster = Self { testbed, held, stepped, requests, template, trace, memory };
+        let mut cluster =
+            Self { testbed, held, stepped, requests, template, versions: None, trace, memory };
         (1..=size).for_each(|id| cluster.start(config(NodeId(id), size, knows_incarnations)));
         cluster
     }
 
+    /// Makes the nodes compare their histories, as real nodes do.
+    pub(crate) fn enable_testimonies(&mut self) -> Result<(), String> {
+        self.versions = Some(BTreeMap::new());
+        let ids = Vec::from_iter(self.testbed.nodes.keys().copied());
+        ids.into_iter().try_for_each(|id| self.introduce(id))
+    }
+
+    /// Gives a new process what it recalls, and a link to each running node that it can reach.
+    fn introduce(&mut self, id: NodeId) -> Result<(), String> {
+        let Some(versions) = self.versions.clone() else { return Ok(()) };
+        let version_of = |node| {
+            Input::SupportedVersion(node, *versions.get(&node).unwrap_or(&CLUSTER_VERSION_MAX))
+        };
+        let recall = Box::new(self.node(id)?.storage.recall.clone());
+        self.step(id, Input::Recalled(recall))?;
+        self.step(id, version_of(id))?;
+        let running = self.testbed.replicas().map(|replica| replica.raft().id());
+        for peer in Vec::from_iter(running.filter(|peer| *peer != id)) {
+            for (node, other) in [(id, peer), (peer, id)] {
+                self.step(node, version_of(other))?;
+                if !self.testbed.cut.contains(&(other, node)) {
+                    self.step(node, Input::PeerLinked(other))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Starts a node that is not an initial member. It waits to be added.
-    pub(crate) fn join(&mut self, id: NodeId) {
+    pub(crate) fn join(&mut self, id: NodeId) -> Result<(), String> {
         self.start(config(id, 0, false));
+        self.introduce(id)
     }
 
     fn start(&mut self, Config { id, incarnation, initial_members, seed, .. }: Config) {
@@ -202,6 +235,9 @@ impl Cluster {
 
     /// Tells every running node the highest cluster version that node `id` supports.
     pub(crate) fn set_supported_version(&mut self, id: NodeId, version: u32) {
+        if let Some(versions) = &mut self.versions {
+            versions.insert(id, version);
+        }
         for replica in self.testbed.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
             replica.step(self.testbed.now, Input::SupportedVersion(id, version));
         }
@@ -280,10 +316,14 @@ impl Cluster {
                 cancelled: _,
                 storage: _,
                 fetches,
+                recall,
                 events,
                 dropped,
             } = self.replica(id)?.effects_within(now, &mut memory);
             self.memory = memory;
+            if let Some(recall) = recall {
+                self.node(id)?.storage.recall = *recall;
+            }
             for dropped in dropped {
                 if let Dropped::Entries(entries) = dropped {
                     self.node(id)?.storage.freed += entries.len();
@@ -462,7 +502,7 @@ impl Cluster {
         if node.replica.is_some() {
             return Err(format!("node {id} is up"));
         }
-        node.storage.disk = Disk::default();
+        (node.storage.disk, node.storage.recall) = Default::default();
         node.storage.retired.clear();
         node.config.incarnation.0 += 100;
         if detected {
@@ -474,7 +514,8 @@ impl Cluster {
     /// Saves a copy of a node's disk.
     pub(crate) fn backup(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node(id)?;
-        node.storage.backup = Some((node.storage.disk.clone(), node.config.incarnation));
+        let Host { disk, recall, backup, .. } = &mut node.storage;
+        *backup = Some((disk.clone(), recall.clone(), node.config.incarnation));
         Ok(())
     }
 
@@ -484,7 +525,7 @@ impl Cluster {
         if node.replica.is_some() {
             return Err(format!("node {id} is up"));
         }
-        (node.storage.disk, node.config.incarnation) =
+        (node.storage.disk, node.storage.recall, node.config.incarnation) =
             node.storage.backup.take().ok_or("there is no backup")?;
         Ok(())
     }
@@ -505,7 +546,7 @@ impl Cluster {
             node.load(now);
         }
         self.record(format!("n{id} restarts with {shown}"));
-        Ok(())
+        self.introduce(id)
     }
 
     /// Loads a node's snapshot into its state machine, if it has one.

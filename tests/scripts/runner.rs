@@ -90,6 +90,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let (id, peer) = (args.node()?, args.node()?);
                 cluster.step(id, Input::PeerBusy(peer, Incarnation(peer.0)))?;
             }
+            "confirm" => cluster.step(args.node()?, Input::Confirm)?,
             "outpaced" => {
                 let (id, peer) = (args.node()?, args.node()?);
                 cluster.step(id, Input::Outpaced(peer))?;
@@ -126,7 +127,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             }
             "lead" => lead(cluster, args.node()?, duration(args.word("a duration")?)?)?,
             "status" | "logs" | "log" | "store" | "members" | "incarnations" | "deadline"
-            | "ready" | "history" | "availability" | "space" | "version" => {
+            | "ready" | "history" | "availability" | "space" | "version" | "alarms" => {
                 inspect(cluster, name, &args.nodes()?);
             }
             other => return Err(format!("unknown command: {other}")),
@@ -154,8 +155,15 @@ fn setup(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
     let knows_incarnations = !args.flag("bootstrap");
     let no_duplicates = args.flag("no_duplicates");
     let extensions = Extensions::new(!args.flag("no_pre_vote"), !args.flag("no_check_quorum"));
+    let has_testimonies = args.flag("testimonies");
     let limits = args.limits()?;
     *cluster = Cluster::new(size, knows_incarnations, no_duplicates, extensions, timing, limits);
+    if has_testimonies {
+        cluster.enable_testimonies()?;
+        cluster.settle()?;
+        cluster.stabilize()?;
+        cluster.take_trace();
+    }
     if let Some(leader) = leader {
         for step in ["timeout", "heartbeat"] {
             execute(cluster, &format!("{step} {leader}"))?;
@@ -259,10 +267,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         "read" => cluster.finish_read(id),
         "corruption" => cluster.corruption(id),
         "crash" => cluster.crash(id),
-        "join" => {
-            cluster.join(id);
-            Ok(())
-        }
+        "join" => cluster.join(id),
         "wipe" | "corrupt" => cluster.wipe(id, name == "corrupt"),
         "backup" => cluster.backup(id),
         "restore" => cluster.restore(id),
@@ -274,6 +279,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         "load" => cluster.load(id),
         _ => {
             let is_loaded = !args.flag("unloaded");
+            cluster.node(id)?.config.is_unconfirmed = args.flag("unconfirmed");
             cluster.restart(id, is_loaded)
         }
     }
@@ -335,6 +341,10 @@ fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
             reasons => vec![format!("not ready: {reasons:?}")],
         },
         "availability" => vec![format!("{:?}", replica.availability())],
+        "alarms" => {
+            let alarms = Vec::from_iter(replica.status().alarms.iter().map(ToString::to_string));
+            vec![if alarms.is_empty() { "no alarm".to_owned() } else { alarms.join(", ") }]
+        }
         "history" => vec![show::history(replica)],
         "version" => vec![format!("is at cluster version {}", replica.cluster_version())],
         "space" => vec![show::space(replica)],

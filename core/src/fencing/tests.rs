@@ -1,7 +1,8 @@
 use super::*;
-use crate::archive::Lineage;
-use crate::raft::{Goal, Member};
-use crate::time::UnixTime;
+use crate::raft::Member;
+use crate::startup::{Bootstrap, Refusal};
+
+const RESUME: Decision = Decision::Resume { is_unconfirmed: false };
 
 /// A node of the tests. Machine `n` has the address `dbn:1`.
 #[derive(Clone)]
@@ -9,7 +10,6 @@ struct Node {
     fence: Fence,
     configuration: Configuration,
     has_data: bool,
-    has_leader: bool,
 }
 
 fn address(machine: u64) -> String {
@@ -20,188 +20,218 @@ fn addresses(machines: &[u64]) -> Vec<String> {
     machines.iter().copied().map(address).collect()
 }
 
-fn configuration(machines: &[u64], incarnation: u64) -> Configuration {
-    let members = machines.iter().map(|machine| Member::new(NodeId(*machine), address(*machine)));
-    Configuration {
-        cluster_incarnation: Incarnation(incarnation),
-        ..Configuration::initial(&Vec::from_iter(members))
-    }
-}
-
 impl Node {
     /// The node on `machine` of a working cluster that began empty on `machines`.
-    fn bootstrapped(machine: u64, machines: &[u64], incarnation: u64) -> Self {
-        let local = Local {
-            cluster: ClusterId::of(&addresses(machines)),
+    fn new(machine: u64, machines: &[u64], incarnation: u64) -> Self {
+        let initial_members = addresses(machines);
+        let cluster = ClusterId::of(&initial_members);
+        let flags = Flags {
             node: NodeId(machine),
             address: address(machine),
-            is_bootstrapped: true,
+            initial_members,
+            new_cluster: cluster,
+            ..Flags::default()
         };
-        Self {
-            fence: Fence::new(local, None),
-            configuration: configuration(machines, incarnation),
-            has_data: true,
-            has_leader: true,
-        }
+        let members = machines.iter().map(|it| Member::new(NodeId(*it), address(*it)));
+        let configuration = Configuration {
+            cluster_incarnation: Incarnation(incarnation),
+            ..Configuration::initial(&Vec::from_iter(members))
+        };
+        let fence = Fence::new(flags, Directory { cluster, ..Directory::default() });
+        Self { fence, configuration, has_data: true }
     }
 
-    /// The first node of a working cluster on `machines`, restored from this node's data. `time` is
-    /// also its seed and its incarnation.
-    fn restored(&self, machines: &[u64], time: u32) -> Self {
-        let cluster = self.configuration.cluster_incarnation;
-        let earlier = self.fence.succession.as_ref();
-        let first_cluster = earlier.map_or(cluster, |earlier| earlier.source.first_cluster);
-        let source = Lineage { cluster, first_cluster };
-        let now = UnixTime(time.into());
-        let mut succession = Succession::new(now, addresses(machines), source, &self.configuration);
-        succession.add_predecessor(self.fence.local.cluster);
-        let mut node = Self::bootstrapped(machines[0], machines, time.into());
-        node.fence.local.cluster = node.fence.local.cluster.restored(time);
-        node.fence.local.is_bootstrapped = false;
-        node.fence.succession = Some(succession);
+    /// The empty initial member on `machine` of the machines 1 to 3.
+    fn empty(machine: u64) -> Self {
+        let configuration = Configuration::default();
+        Self { configuration, has_data: false, ..Self::new(machine, &[1, 2, 3], 0) }
+    }
+
+    /// The node on the first of `machines` of a working cluster, restored from this node's data.
+    fn restored(&self, intent: Intent, machines: &[u64], incarnation: u64) -> Self {
+        let mut node = Self::new(machines[0], machines, incarnation);
+        let directory = &mut node.fence.directory;
+        directory.cluster = directory.cluster.restored(7);
+        directory.succession = Some(Succession {
+            intent,
+            source: self.configuration.cluster_incarnation,
+            source_cluster: self.fence.directory.cluster,
+            source_addresses: self.fence.flags.initial_members.clone(),
+        });
         node
     }
 
-    fn split(&mut self) -> (&mut Fence, Standing<'_>) {
-        let Self { fence, configuration, has_data, has_leader } = self;
-        let standing = Standing {
-            configuration,
-            is_committed: true,
-            has_data: *has_data,
-            has_leader: *has_leader,
-        };
-        (fence, standing)
+    fn with<T>(&mut self, call: impl FnOnce(&mut Fence, Standing<'_>) -> T) -> T {
+        let Self { fence, configuration, has_data } = self;
+        let has_formed = configuration.cluster_incarnation != Incarnation::UNKNOWN;
+        let (has_data, has_leader, last_write) = (*has_data, has_formed, LastWrite::default());
+        call(fence, Standing { configuration, has_formed, has_data, has_leader, last_write })
     }
 
-    fn hear(&mut self, other: &Self) -> Verdict {
-        self.hear_at(other, None)
+    fn hear(&mut self, other: &Self, called: Option<&str>) -> Option<Succession> {
+        let announcement = other.clone().with(|fence, standing| fence.announcement(standing));
+        self.with(|fence, standing| fence.receive(standing, announcement, called))
     }
 
-    fn hear_at(&mut self, other: &Self, dialed: Option<&str>) -> Verdict {
-        let mut other = other.clone();
-        let (fence, standing) = other.split();
-        let announcement = fence.announcement(standing);
-        let (fence, standing) = self.split();
-        fence.receive(standing, &announcement, dialed)
+    fn call(&mut self, other: &mut Self) {
+        other.hear(self, None);
+        self.hear(other, Some(&other.fence.flags.address));
+    }
+
+    fn decision(&mut self) -> Decision {
+        self.with(|fence, standing| fence.decide(standing, &fence.answers()))
     }
 
     fn round(&mut self) -> Vec<String> {
-        let (fence, standing) = self.split();
-        Vec::from_iter(fence.begin_round(standing))
+        Vec::from_iter(self.with(Fence::begin_round))
     }
 
-    fn foreign_nodes(&mut self) -> Vec<String> {
-        let (fence, standing) = self.split();
-        fence.foreign_nodes(standing).into_iter().map(|node| node.address).collect()
+    fn relations(&mut self) -> Vec<Relation> {
+        let nodes = self.with(|fence, standing| fence.foreign_nodes(standing));
+        nodes.into_iter().map(|node| node.relation).collect()
     }
 }
 
 fn old() -> Node {
-    Node::bootstrapped(2, &[1, 2, 3], 1)
+    Node::new(2, &[1, 2, 3], 1)
 }
 
 #[test]
-fn old_member_stops_and_the_new_cluster_does_not() {
-    let mut new = old().restored(&[1], 10);
-    assert_eq!(old().hear(&new), Verdict::Stop);
-    assert_eq!(new.hear(&old()), Verdict::Continue);
-    assert_eq!(new.round(), addresses(&[2, 3]));
-}
-
-#[test]
-fn restored_node_without_a_quorum_stops_nobody() {
-    let lone = Node { has_leader: false, ..old().restored(&[1, 2, 3], 10) };
-    assert_eq!(old().hear(&lone), Verdict::Continue);
-}
-
-#[test]
-fn copy_at_other_addresses_calls_nobody_and_stops_nobody() {
-    let mut drill = old().restored(&[7], 10);
-    assert!(drill.fence.is_idle() && drill.round().is_empty());
-    let mut original = old();
-    original.configuration.members.insert(NodeId(7), Member::new(NodeId(7), address(7)));
-    original.configuration.learners.insert(NodeId(7), Goal::Vote);
-    assert_eq!(original.hear(&drill), Verdict::Continue);
-    assert_eq!(original.foreign_nodes(), addresses(&[7]));
-}
-
-#[test]
-fn new_cluster_that_responds_at_the_address_of_a_member_competes_under_any_name() {
-    let renamed = old().restored(&[7], 10);
-    assert_eq!(old().hear_at(&renamed, Some(&address(7))), Verdict::Continue);
-    assert_eq!(old().hear_at(&renamed, Some(&address(1))), Verdict::Stop);
-}
-
-#[test]
-fn source_that_has_given_up_the_address_goes_on() {
-    let drill = old().restored(&[3], 10);
-    let mut original = Node { configuration: configuration(&[1, 2, 4], 1), ..old() };
-    assert_eq!(original.hear(&drill), Verdict::Continue);
-}
-
-#[test]
-fn unrelated_cluster_at_a_former_address_goes_on() {
-    let mut unrelated = Node::bootstrapped(2, &[2, 8, 9], 5);
-    assert_eq!(unrelated.hear(&old().restored(&[1], 10)), Verdict::Continue);
-}
-
-#[test]
-fn wiped_member_stops_unless_the_new_cluster_expects_it() {
-    let mut wiped = Node { has_data: false, ..Node::bootstrapped(2, &[1, 2, 3], 0) };
-    assert_eq!(wiped.clone().hear(&old().restored(&[1], 10)), Verdict::Stop);
-    assert_eq!(wiped.clone().hear(&old().restored(&[1, 2, 3], 10)), Verdict::Continue);
-    // The survivor has joined later, so the wiped members do not list it.
-    let grown = Node { configuration: configuration(&[1, 2, 4], 1), ..old() };
-    assert_eq!(wiped.hear(&grown.restored(&[4], 10)), Verdict::Stop);
-}
-
-#[test]
-fn later_of_two_restores_wins() {
-    for machines in [&[1, 4, 5][..], &[2]] {
-        let mut first = old().restored(&[1], 10);
-        let mut second = old().restored(machines, 20);
-        assert_eq!(second.hear(&first), Verdict::Continue);
-        assert_eq!(first.hear(&second), Verdict::Stop);
+fn intent_follows_from_the_addresses_only_if_none_or_a_majority_is_shared() {
+    for (machines, source, expected) in [
+        (&[7, 8][..], &[1, 2, 3][..], Some(Intent::Copy)),
+        (&[1], &[], Some(Intent::Copy)),
+        (&[1], &[1, 2, 3], None),
+        (&[1, 2], &[1, 2, 3, 4], None),
+        (&[1, 2, 7], &[1, 2, 3], Some(Intent::Replacement)),
+        (&[1, 7, 8], &[1], Some(Intent::Replacement)),
+    ] {
+        let intent = Intent::implied_by(&addresses(machines), &addresses(source));
+        assert_eq!(intent, expected, "{machines:?} from {source:?}");
     }
 }
 
 #[test]
-fn source_is_older_whatever_the_clocks_say() {
-    let mut first = old().restored(&[1, 2, 3], 20);
-    let mut second = first.restored(&[2], 10);
-    assert_eq!(second.hear(&first), Verdict::Continue);
-    assert_eq!(first.hear(&second), Verdict::Stop);
+fn replacement_keeps_calling_the_old_members_and_fences_them() {
+    let (mut old, mut new) = (old(), old().restored(Intent::Replacement, &[1, 3], 10));
+    for _ in 0..2 * CALL_ROUNDS {
+        assert_eq!((new.round(), new.fence.pause()), (addresses(&[2]), Some(ROUND_INTERVAL)));
+    }
+    new.call(&mut old);
+    assert!(matches!(old.decision(), Decision::Stop(Refusal::Replaced(_))));
+    assert_eq!((new.decision(), new.relations()), (RESUME, vec![Relation::Source]));
 }
 
 #[test]
-fn later_member_learns_the_succession_and_is_safe_until_then() {
-    let first = old().restored(&[1, 2, 3], 10);
-    let second = old().restored(&[1, 2, 3], 20);
-    let mut joined = second.clone();
-    joined.fence.succession = None;
-    assert_eq!(joined.hear(&first), Verdict::Continue);
-    let expected = second.fence.succession.clone().unwrap();
-    assert_eq!(joined.hear(&second), Verdict::Remember(expected));
-    assert_eq!(joined.hear(&second), Verdict::Continue);
-    assert_eq!(old().hear(&joined), Verdict::Stop);
+fn other_clusters_that_meet_report_each_other_and_neither_stops() {
+    use Intent::{Copy, Replacement};
+    use Relation::{Other, RivalReplacement, Source};
+    let replacement = old().restored(Replacement, &[1], 10);
+    let mut unfenced = old();
+    let moved = old().restored(Replacement, &[7], 10);
+    unfenced.fence.directory.unfenced_from = Some(moved.fence.directory.cluster);
+    let rivals = [RivalReplacement; 2];
+    for (mut a, mut b, expected) in [
+        (old().restored(Copy, &[7, 2], 10), old(), [Source, Relation::Copy]),
+        (old().restored(Copy, &[7], 10), old(), [Source, Relation::Copy]),
+        (moved, unfenced, [Source, Relation::Replacement]),
+        (replacement.clone(), old().restored(Replacement, &[2], 20), rivals),
+        (replacement.restored(Replacement, &[1], 30), old(), [Other; 2]),
+        (replacement, Node::new(2, &[1, 2, 3], 5), [Other; 2]),
+        (Node::new(1, &[1, 2, 3], 5), old(), [Other; 2]),
+    ] {
+        a.call(&mut b);
+        assert_eq!([a.decision(), b.decision()], [RESUME; 2], "{expected:?}");
+        assert_eq!([a.relations(), b.relations()], expected.map(|relation| vec![relation]));
+    }
+}
+
+#[test]
+fn unrelated_cluster_at_a_former_address_is_neither_stopped_nor_reported() {
+    let mut unrelated = Node::new(2, &[2, 8, 9], 5);
+    let mut new = old().restored(Intent::Replacement, &[1], 10);
+    new.call(&mut unrelated);
+    assert_eq!(unrelated.decision(), RESUME);
+    assert_eq!([unrelated.relations(), new.relations()], [[]; 2]);
+}
+
+#[test]
+fn two_clusters_with_one_id_keep_calling_each_other_and_fellows_do_not() {
+    for (incarnation, is_called) in [(1, false), (5, true), (0, true)] {
+        let (mut node, mut other) = (old(), Node::new(1, &[1, 2, 3], incarnation));
+        node.fence.on_mismatch(&address(1));
+        for _ in 0..2 * CALL_ROUNDS {
+            if !node.round().is_empty() {
+                node.call(&mut other);
+            }
+        }
+        assert_eq!(node.fence.pause().is_some(), is_called, "incarnation {incarnation}");
+    }
+}
+
+#[test]
+fn original_or_copy_calls_nobody_except_for_a_while_after_a_mismatch() {
+    let mut original = old();
+    original.fence.on_linked(&address(1));
+    for mut node in [original, old().restored(Intent::Copy, &[7], 10)] {
+        assert_eq!((node.round(), node.fence.pause()), (vec![], None));
+        node.fence.on_mismatch(&address(9));
+        (0..CALL_ROUNDS).for_each(|_| assert_eq!(node.round(), addresses(&[9])));
+        assert_eq!((node.round(), node.fence.pause()), (vec![], None));
+    }
+}
+
+#[test]
+fn later_member_learns_the_succession_once_and_only_from_a_fellow() {
+    let mut first = old().restored(Intent::Replacement, &[1, 4], 10);
+    let mut later = old().restored(Intent::Replacement, &[1, 4], 10);
+    (later.fence.flags.address, later.fence.directory.succession) = (address(4), None);
+    first.fence.on_linked(&address(4));
+    assert_eq!(first.round(), addresses(&[2, 3, 4]));
+    assert_eq!(later.hear(&old().restored(Intent::Replacement, &[1, 4], 20), None), None);
+    assert_eq!(later.hear(&first, None), first.fence.directory.succession);
+    assert_eq!(later.hear(&first, None), None);
+    assert_eq!(later.round(), addresses(&[2, 3]));
+}
+
+#[test]
+fn empty_node_counts_only_current_answers_to_its_own_calls() {
+    let [mut node, mut second, mut third] = [1, 2, 3].map(Node::empty);
+    assert_eq!((node.round(), node.fence.pause()), (addresses(&[2, 3]), Some(BOOTSTRAP_INTERVAL)));
+    node.call(&mut second);
+    third.call(&mut node);
+    assert!(matches!(node.decision(), Decision::Wait(_)));
+    node.call(&mut third);
+    third.call(&mut node);
+    for _ in 0..HEARD_ROUNDS {
+        assert_eq!(node.decision(), Decision::Create);
+        node.round();
+    }
+    assert!(matches!(node.decision(), Decision::Wait(_)));
+    node.fence.flags.bootstrap = Bootstrap::Forbidden;
+    assert_eq!(node.fence.pause(), Some(ROUND_INTERVAL));
 }
 
 #[test]
 fn empty_node_finds_the_survivors_and_forgets_those_that_have_gone() {
-    let mut empty = Node { configuration: Configuration::default(), has_data: false, ..old() };
-    let mut survivor = Node { configuration: configuration(&[1, 2, 3, 4], 1), ..old() };
-    survivor.fence.local.address = address(4);
+    let (mut empty, mut survivor) = (Node::empty(2), old());
+    survivor.fence.flags.address = address(4);
     empty.fence.on_linked(&address(4));
-    assert_eq!(empty.round(), addresses(&[4]));
-    empty.hear(&survivor);
-    assert_eq!(empty.foreign_nodes(), addresses(&[4]));
+    assert_eq!(empty.round(), addresses(&[1, 3, 4]));
+    empty.call(&mut survivor);
+    assert_eq!(empty.decision(), Decision::Join(survivor.fence.directory.cluster));
+    assert_eq!((empty.relations(), survivor.relations()), (vec![Relation::Other], vec![]));
     (0..CALL_ROUNDS).for_each(|_| drop(empty.round()));
-    assert!(empty.foreign_nodes().is_empty() && empty.fence.is_idle());
+    assert_eq!((empty.relations(), empty.fence.contacts().count()), (vec![], 0));
 }
 
 #[test]
-fn cluster_that_was_never_restored_calls_none_of_its_members() {
+fn tracked_addresses_are_bounded() {
     let mut node = old();
-    node.fence.on_linked(&address(1));
-    assert!(node.round().is_empty() && node.fence.is_idle());
+    for machine in 10..200 {
+        node.fence.on_linked(&address(machine));
+        node.fence.on_mismatch(&address(machine));
+        node.hear(&Node::new(machine, &[machine], machine), None);
+    }
+    assert_eq!(node.fence.contacts().count(), 3 * ADDRESSES_MAX);
 }

@@ -374,9 +374,8 @@ fn own_fault(status: &Status, reference: &Status) -> Option<Fault> {
     match status.disk {
         DiskHealth::Full => Some(Fault::DiskFull),
         DiskHealth::Hung => Some(Fault::DiskHung),
-        _ if matches!(status.not_ready[..], [NotReady::Diverged | NotReady::LostWrites]) => {
-            Some(Fault::Diverged)
-        }
+        _ if status.not_ready.contains(&NotReady::Diverged) => Some(Fault::Diverged),
+        _ if status.not_ready.contains(&NotReady::LostWrites) => Some(Fault::Diverged),
         _ if is_new_cluster => None,
         _ if differs && cluster(status) != Incarnation::UNKNOWN => Some(Fault::Foreign),
         _ => (is_wiped || differs).then_some(Fault::NoData),

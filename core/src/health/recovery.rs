@@ -12,14 +12,19 @@ pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
     let members = state.members.iter();
     let with_data = members.filter(|member| member.status.is_some_and(|own| own.last_index.0 > 0));
     let diagnostics = with_data.filter_map(|member| member.diagnostics);
-    let rivals: Vec<&ForeignNode> = diagnostics.flat_map(|own| &own.foreign_nodes).collect();
+    let mut rivals: Vec<&ForeignNode> = diagnostics.flat_map(|own| &own.foreign_nodes).collect();
     let can_write = rivals.iter().any(|rival| rival.has_leader);
     let level = if can_write { Level::Critical } else { Level::Fail };
-    let rival = rivals.iter().max_by_key(|rival| rival.last_write)?;
+    // Of several clusters, the one that needs the operator's choice most is described.
+    let urgency = |rival: &&ForeignNode| {
+        (rival.relation == Relation::RivalReplacement, rival.has_leader, rival.last_write)
+    };
+    let rival = rivals.iter().copied().max_by_key(urgency)?;
+    rivals.retain(|other| other.cluster == rival.cluster);
     let found = format!(
-        "{} belongs to {}, which is at revision {}, and this one is at revision {}",
-        name(&rivals)?,
+        "{} runs on {}; it is at revision {}, and this one is at revision {}",
         rival.relation.describe(),
+        name(&rivals)?,
         rival.last_write.revision,
         state.reference.store.revision
     );

@@ -1,7 +1,8 @@
 use super::*;
-use crate::api::{BackupRecord, Backups};
-use crate::fencing::ForeignNode;
-use crate::id::{ClusterId, Incarnation, Index, Term};
+use crate::api::{Alarm, BackupRecord, Backups};
+use crate::error::AlarmKind;
+use crate::fencing::{ForeignNode, LastWrite, Relation};
+use crate::id::{ClusterId, Incarnation, Index, Revision, Term};
 use crate::raft::{Configuration, DiskHealth, Member, NotReady, RoleName};
 use crate::request::{FollowerStatus, Status, StoreStatus};
 use crate::telemetry::bundle::{
@@ -286,6 +287,8 @@ fn foreign_node_4() -> ForeignNode {
         address: "db4:1".to_owned(),
         cluster: ClusterId(1),
         has_leader: true,
+        relation: Relation::Copy,
+        last_write: LastWrite { revision: Revision(70), time: NOW },
     }
 }
 
@@ -296,7 +299,63 @@ fn second_cluster_is_reported_first() {
     let (health, _) = judge(&nodes);
     assert_eq!(health.title, "Two clusters");
     assert_eq!(health.checks[0].0, "clusters");
-    assert!(health.detail.contains("node 4 at db4:1"), "{health:?}");
+    let found = "a restored copy of this cluster runs on node 4 at db4:1; it is at revision 70, \
+                 and this one is at revision 0";
+    assert_eq!((health.level, &*health.checks[0].1.found), (Level::Critical, found));
+}
+
+#[test]
+fn rival_replacement_goes_before_other_clusters_and_asks_for_a_choice() {
+    let rival = ForeignNode {
+        node: NodeId(5),
+        cluster: ClusterId(2),
+        relation: Relation::RivalReplacement,
+        last_write: LastWrite::default(),
+        ..foreign_node_4()
+    };
+    let mut nodes = cluster(3);
+    nodes[1].diagnostics.as_mut().unwrap().foreign_nodes = vec![foreign_node_4(), rival];
+    let (Health { title, detail, .. }, _) = judge(&nodes);
+    assert_eq!(title, "Two clusters");
+    assert!(detail.contains("node 5") && !detail.contains("node 4"), "{detail}");
+    assert!(detail.contains("choose one") && detail.contains("raft-kv export"), "{detail}");
+}
+
+#[test]
+fn lost_writes_are_reported_by_the_alarm_or_by_the_witness_and_never_blamed_on_it() {
+    let changes: [fn(&mut Status); 3] = [
+        |status| status.alarms = vec![Alarm { kind: AlarmKind::LostWrites, node: NodeId(3) }],
+        |status| status.not_ready.extend((status.node.0 == 3).then_some(NotReady::LostWrites)),
+        |status| {
+            if status.node == NodeId(3) {
+                status.not_ready = vec![NotReady::LostWrites, NotReady::Slow];
+            }
+        },
+    ];
+    for (case, change) in changes.into_iter().enumerate() {
+        let mut nodes = cluster(3);
+        nodes.iter_mut().for_each(|node| change(node.status.as_mut().unwrap()));
+        let (health, _) = judge(&nodes);
+        assert_eq!((health.level, &*health.title), (Level::Critical, "Alarm: writes were lost"));
+        assert!(health.detail.contains("still on node 3"), "{health:?}");
+        assert_eq!(names(&health).contains("fail quorum"), case > 0, "{health:?}");
+        let advice = String::from_iter(health.checks.iter().map(|(_, it)| it.sentence()));
+        assert!(!advice.contains("empty the node") && !advice.contains("stops writes"), "{advice}");
+    }
+}
+
+#[test]
+fn unconfirmed_node_is_named_as_the_reason_for_a_missing_leader() {
+    let mut nodes = cluster(3);
+    nodes[2] = NodeReport { node: NodeId(3), ..NodeReport::default() };
+    for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
+        (status.role, status.leader, status.followers) = (RoleName::Follower, None, Vec::new());
+        status.not_ready = vec![NotReady::NoLeader];
+        status.not_ready.extend((status.node == NodeId(2)).then_some(NotReady::Unconfirmed));
+    }
+    let (health, _) = judge(&nodes);
+    assert_eq!((health.level, &*health.title), (Level::Critical, "No leader"));
+    assert!(health.detail.contains("on node 2 may be an old copy"), "{health:?}");
 }
 
 #[test]

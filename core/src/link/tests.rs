@@ -3,7 +3,8 @@ use super::*;
 use crate::api::{Caller, Condition, Write};
 use crate::fair::Flow;
 use crate::id::{EntryId, Incarnation, Index, Round, StartId, StreamId, Ticket};
-use crate::raft::{Body, Entry, Member, Message, Payload};
+use crate::raft::{self, Body, Durable, Entry, Member, Message, Payload, VoteRejection};
+use crate::replica::{StateCheckId, StateCheckMessage, Testimony};
 use crate::time::ClusterTime;
 use crate::wire::{DecodeError, Lane, Packet, Part, Prefix};
 use std::collections::VecDeque;
@@ -226,6 +227,71 @@ fn stale_copy_is_rejected_and_a_hello_alone_leaves_no_trace() {
         [process(2, 5), process(2, 6), PeerId { incarnation: Incarnation(7), ..process(2, 1) }]
     {
         assert_eq!(links.check_process(at(0), &valid), Ok(()));
+    }
+}
+
+#[test]
+fn recalled_start_exposes_a_stale_copy_until_a_new_link_replaces_it() {
+    let mut links = links(1);
+    links.recall(NodeId(2), process(2, 5).process());
+    let stale = Err(Error::OlderCopy { node: NodeId(2) });
+    let new = |count| PeerId { incarnation: Incarnation(7), ..process(2, count) };
+    for (peer, expected) in [
+        (process(2, 4), &stale),
+        (PeerId { start: StartId::new(5, 1), ..process(2, 5) }, &stale),
+        (process(2, 5), &Ok(())),
+        (process(2, 6), &Ok(())),
+        (new(1), &Ok(())),
+    ] {
+        assert_eq!(links.check_process(at(0), &peer), *expected, "{peer:?}");
+    }
+    link_to(&mut links, at(0), process(2, 4)).unwrap();
+    assert!(!links.is_linked(NodeId(2)));
+    let connection = link_to(&mut links, at(0), new(3)).unwrap();
+    links.closed(at(0), connection, Failure::Refused);
+    assert_eq!(links.check_process(at(0), &new(2)), stale);
+}
+
+#[test]
+fn message_is_dropped_if_the_build_of_its_recipient_cannot_decode_it() {
+    let check = StateCheckId { index: Index(1), time: ClusterTime(0) };
+    let vote = |rejection| {
+        let (election_term, incarnation) = (Term(2), Incarnation(2));
+        message(Body::RequestVoteReply { election_term, pre_vote: true, incarnation, rejection })
+    };
+    let testimony = Testimony {
+        cluster: Incarnation(1),
+        term: Term(1),
+        commit: EntryId::new(1, 1),
+        leaderships: Vec::new(),
+        current: None,
+        has_quorum: false,
+        is_question: false,
+    };
+    let old = [vote(None), PeerBody::StateCheck(StateCheckMessage::Hash { check, hash: 1 })];
+    let new = [
+        vote(Some(VoteRejection::Unconfirmed)),
+        PeerBody::StateCheck(StateCheckMessage::HashOfCopy { check, hash: 1 }),
+        PeerBody::Testimony(testimony.into()),
+    ];
+    let all = [&old[..], &new].concat();
+    let (from, incarnation, to) = (NodeId(1), Incarnation(1), NodeId(2));
+    let config = raft::Config::new(from, incarnation, Vec::new(), 1);
+    let raft = Raft::restore(config, Durable::default(), at(0)).unwrap();
+    for (cluster_version_max, expected) in [(3, &old[..]), (4, &all)] {
+        let mut links = links(1);
+        let peer = PeerId { cluster_version_max, ..process(2, 1) };
+        let connection = link_to(&mut links, at(0), peer).unwrap();
+        let envelopes = all.iter().cloned().map(|body| Envelope { from, incarnation, to, body });
+        links.send(at(0), &raft, envelopes.collect());
+        let mut sent = Vec::new();
+        while let Some(Frame::Peer(packet)) = links.next_frame(at(0), connection) {
+            sent.extend(packet.parts.into_iter().filter_map(|part| match part {
+                Part::Message(body) => Some(body),
+                _ => None,
+            }));
+        }
+        assert_eq!(sent, expected);
     }
 }
 

@@ -75,7 +75,8 @@ impl Replica {
         if testimony.is_question
             || ((verdict == Verdict::Stop || self.is_diverged()) && testimony.current.is_some())
         {
-            self.testify(from, false);
+            // The sender can read it, even if the report of its version has been forgotten.
+            self.send_testimony(from, false);
         }
         if verdict == Verdict::Stop && !self.is_diverged() {
             self.hint(Hint::LostWrites(from));
@@ -93,9 +94,14 @@ impl Replica {
     }
 
     fn testify(&mut self, to: NodeId, is_question: bool) {
+        if self.versions.is_shared(to, TESTIMONY_VERSION) {
+            self.send_testimony(to, is_question);
+        }
+    }
+
+    fn send_testimony(&mut self, to: NodeId, is_question: bool) {
         if let Some(witness) = &self.witness
             && to != self.state.config.id
-            && self.versions.is_shared(to, TESTIMONY_VERSION)
         {
             let testimony = witness.testimony(&self.state, is_question);
             self.send(to, PeerBody::Testimony(Box::new(testimony)));

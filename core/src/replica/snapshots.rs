@@ -11,6 +11,7 @@
 use crate::id::{Index, Ticket};
 use crate::injected::{Bug, injected};
 use crate::raft::{self, ChunkRequest, Hint, LogSize};
+use crate::replica::message::TESTIMONY_VERSION;
 use crate::replica::storage::CloneHolder;
 use crate::replica::{Dropped, Fetched, LogRead, Replica};
 use crate::store::Store;
@@ -148,7 +149,11 @@ impl Replica {
             }
             Fetched::Chunk { request, data, done } => {
                 self.state_checks.on_sending(&self.state, request.last.index);
-                if done && !self.state_checks.may_send(&self.state, request.last.index) {
+                // A node that acts as an older build never hears which stores are copies.
+                if done
+                    && self.versions.supports(TESTIMONY_VERSION)
+                    && !self.state_checks.may_send(&self.state, request.last.index)
+                {
                     return self.state_checks.hold(request, data);
                 }
                 raft::Input::Chunk { request, data, done }

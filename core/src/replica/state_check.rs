@@ -16,7 +16,7 @@
 //! holds the last chunk of a snapshot back until another member has had its hash. If the cluster
 //! has no quorum without the receiver, nobody may be there to compare, and the chunk goes out unless
 //! a difference is known. A store from a snapshot therefore counts as a *copy* of its sender's, and
-//! its hash stops nobody, until a third member has had the same.
+//! its hash stops nobody, until a third member or all voters have had the same.
 
 use crate::api::BackupRecord;
 use crate::bytes::Bytes;
@@ -104,6 +104,8 @@ pub(super) struct StateChecks {
     target: Option<StateCheckId>,
     /// The check for which a job is hashing.
     hashing: Option<StateCheckId>,
+    /// Whether the store has been replaced since that job began.
+    is_hash_outdated: bool,
     /// How many hashes this node has started.
     round: u64,
     /// By member, including this node.
@@ -149,6 +151,7 @@ impl StateChecks {
     /// Forgets what is known about a store that a leader's snapshot has replaced.
     pub(super) fn on_store_replaced(&mut self, state: &State) {
         self.reports.remove(&state.config.id);
+        self.is_hash_outdated = self.hashing.is_some();
         (self.result, self.vouched_index) = (StateCheckResult::Unverified, Index(0));
         (self.copied_from, self.is_changed) = (state.remote_leader(), true);
     }
@@ -204,6 +207,16 @@ impl StateChecks {
         });
         let agrees = |report: &Report| !report.differs && !report.is_copy;
         others.clone().any(|(_, report)| report.differs) && !others.map(|(_, it)| it).any(agrees)
+    }
+
+    /// Forgets that `node` has differed if it has been emptied since. Its readmission may need a
+    /// snapshot that the difference would hold back.
+    pub(super) fn on_heard(&mut self, node: NodeId, incarnation: Incarnation) {
+        if self.result == StateCheckResult::NoMajority
+            && self.reports.get(&node).is_some_and(|report| report.incarnation != incarnation)
+        {
+            self.reports.remove(&node);
+        }
     }
 
     pub(super) fn hold(&mut self, request: ChunkRequest, data: Bytes) {
@@ -311,7 +324,8 @@ impl StateChecks {
     }
 
     pub(super) fn on_hashed(&mut self, state: &State, hash: u32, actions: &mut Vec<Action>) {
-        let Some(check) = self.hashing.take() else { return };
+        let is_outdated = std::mem::take(&mut self.is_hash_outdated);
+        let Some(check) = self.hashing.take().filter(|_| !is_outdated) else { return };
         let is_copy = self.copied_from.is_some();
         actions.push(Action::Broadcast(if is_copy {
             StateCheckMessage::HashOfCopy { check, hash }
@@ -353,7 +367,12 @@ impl StateChecks {
         if !vouchers.is_empty() {
             self.vouched_index = self.vouched_index.max(index);
         }
-        if self.copied_from.take_if(|source| vouchers.iter().any(|node| node != source)).is_some() {
+        // If all voters agree, none is left whom a copy could outvote. In a cluster that has grown
+        // from one node, all others are copies.
+        let agrees = |voter| reports.get(&voter).is_some_and(|it| it.check == check && !it.differs);
+        let all_agree = configuration.all_voters().all(agrees);
+        let is_vouched = |source: &mut NodeId| vouchers.iter().any(|node| node != source);
+        if self.copied_from.take_if(|source| all_agree || is_vouched(source)).is_some() {
             self.is_changed = true;
             reports.insert(id, Report { is_copy: false, ..own });
             actions.push(Action::Broadcast(StateCheckMessage::Hash { check, hash: own.hash }));

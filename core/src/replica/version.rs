@@ -46,9 +46,13 @@ impl Versions {
         self.reported.insert(node, version);
     }
 
+    pub(super) fn supports(&self, version: u32) -> bool {
+        self.own >= version
+    }
+
     /// Whether this node and `peer` are both known to support `version`.
     pub(super) fn is_shared(&self, peer: NodeId, version: u32) -> bool {
-        self.own >= version && self.reported.get(&peer).is_some_and(|theirs| *theirs >= version)
+        self.supports(version) && self.reported.get(&peer).is_some_and(|theirs| *theirs >= version)
     }
 
     pub(super) fn is_outdated(&self, state: &State) -> bool {
