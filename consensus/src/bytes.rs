@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn serialization_round_trips() {
         let bytes = Bytes::from(vec![0, 127, 255]);
-        let binary = postcard::to_allocvec(&bytes).unwrap();
+        let binary = postcard::to_vec(&bytes).unwrap();
         assert_eq!(binary, [3, 0, 127, 255]);
         assert_eq!(postcard::from_bytes(&binary), Ok(bytes));
     }

@@ -1,10 +1,11 @@
 //! Postcard encoding helpers, used for everything that is sent or stored in binary form.
 
 use crate::bytes::Bytes;
-use postcard::de_flavors::{self, Slice};
+use postcard::de_flavors::{self, Slice, UnexpectedEnd};
 use postcard::ser_flavors::Flavor;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
 
 /// Encodes `value` after `prefix`. Measures the value first, so that the buffer is allocated once
 /// and has no spare capacity.
@@ -29,7 +30,7 @@ pub(crate) fn encode_shared(value: &impl Serialize) -> Bytes {
 
 /// The encoded size of `value` in bytes.
 pub(crate) fn length(value: &impl Serialize) -> usize {
-    postcard::experimental::serialized_size(value).expect("encoding is infallible")
+    postcard::serialized_size(value).expect("encoding is infallible")
 }
 
 /// Decodes the value at the start of `bytes`, and returns it with the bytes that follow.
@@ -58,11 +59,11 @@ struct Metered<'a> {
 
 impl<'a> de_flavors::Flavor<'a> for Metered<'a> {
     type Remainder = &'a [u8];
-    type Source = &'a [u8];
+    type PopError = UnexpectedEnd;
+    type FinalizeError = Infallible;
 
-    fn pop(&mut self) -> postcard::Result<u8> {
-        self.allowance =
-            self.allowance.checked_sub(1).ok_or(postcard::Error::DeserializeBadEncoding)?;
+    fn pop(&mut self) -> Result<u8, UnexpectedEnd> {
+        self.allowance = self.allowance.checked_sub(1).ok_or(UnexpectedEnd)?;
         self.slice.pop()
     }
 
@@ -70,11 +71,11 @@ impl<'a> de_flavors::Flavor<'a> for Metered<'a> {
         self.slice.size_hint()
     }
 
-    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'a [u8]> {
+    fn try_take_n(&mut self, count: usize) -> Result<&'a [u8], UnexpectedEnd> {
         self.slice.try_take_n(count)
     }
 
-    fn finalize(self) -> postcard::Result<&'a [u8]> {
+    fn finalize(self) -> Result<&'a [u8], Infallible> {
         self.slice.finalize()
     }
 }
@@ -84,15 +85,17 @@ struct Appender<'a>(&'a mut Vec<u8>);
 
 impl Flavor for Appender<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0.push(byte);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         // Postcard has just written a varint byte by byte. Reading it back in one wide copy would
         // stall on store forwarding, so short slices are copied bytewise.
         const VARINT_BYTES_MAX: usize = 10;
@@ -104,7 +107,7 @@ impl Flavor for Appender<'_> {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

@@ -17,6 +17,7 @@ use raft_kv_core::telemetry::StatusReport;
 use raft_kv_core::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::fmt;
 
 /// The maximum number of lines that a trace retains. Older lines are dropped.
@@ -233,22 +234,24 @@ impl Hasher {
     }
 }
 
-impl Flavor for &mut Hasher {
+impl Flavor for Hasher {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.mix(byte.into());
         Ok(())
     }
 
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         for chunk in bytes[..bytes.len().min(Hasher::PREFIX_BYTES)].chunks(8) {
             self.mix(chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
         }
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

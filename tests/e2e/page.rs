@@ -149,8 +149,7 @@ impl Page {
     }
 }
 
-/// Cargo's target directory. This executable is `TARGET/debug/deps/e2e-...`.
+/// Cargo's target directory.
 pub(crate) fn target_dir() -> PathBuf {
-    let executable = env::current_exe().expect("the executable has a path");
-    executable.ancestors().nth(3).expect("it is inside a target directory").to_owned()
+    raft_kv_launcher::profile_dir().parent().expect("it is inside a target directory").to_owned()
 }

@@ -269,5 +269,5 @@ fn append_block(file: &mut Vec<u8>, content: &[u8]) -> Block {
 }
 
 fn to_bytes(value: &impl serde::Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("a vector has room")
+    postcard::to_vec(value).expect("a vector has room")
 }

@@ -84,7 +84,7 @@ fn forge_message(cluster: &mut Cluster, tape: &mut Tape) {
         return;
     };
     let (from, to) = (sent.from, sent.to);
-    let mut bytes = postcard::to_allocvec(sent).expect("messages encode");
+    let mut bytes = postcard::to_vec(sent).expect("messages encode");
     for _ in 0..tape.below(4) {
         edit(&mut bytes, tape);
     }

@@ -9,7 +9,7 @@ use std::{env, fs};
 
 /// The page's compilation target.
 pub(crate) const WASM: &str = "wasm32-unknown-unknown";
-const WASM_PACK_VERSION: &str = "0.15.1";
+const WASM_PACK_VERSION: &str = "0.15.2";
 /// The prebuilt package lags behind the source release. Both run the tests in the same way.
 const WASM_PACK_PACKAGE: &str = "wasm-pack=0.14.0";
 const CARGO_DEB_VERSION: &str = "3.8.0";
@@ -18,7 +18,7 @@ const CARGO_FUZZ_VERSION: &str = "0.13.2";
 const CARGO_MUTANTS_VERSION: &str = "27.1.0";
 const MDBOOK_VERSION: &str = "0.5.2";
 const LYCHEE_VERSION: &str = "0.23.0";
-const AXE_VERSION: &str = "4.14.1";
+const AXE_VERSION: &str = "4.14.2";
 const KUBERNETES_VERSION: &str = "1.34";
 /// Older versions answer some calls differently, and Kubernetes does not trust their watches.
 const ETCD_VERSION_MIN: [u32; 3] = [3, 5, 13];

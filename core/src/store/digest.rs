@@ -4,6 +4,7 @@ use crate::api::{AuthChange, Secret, Write};
 use crate::checksum::crc32;
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
 
 const FNV_OFFSET: u32 = 0x811c_9dc5;
 const FNV_PRIME: u32 = 0x0100_0193;
@@ -58,15 +59,17 @@ struct Hasher(u32);
 
 impl Flavor for Hasher {
     type Output = u32;
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0 = (self.0 ^ u32::from(byte)).wrapping_mul(FNV_PRIME);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         if bytes.len() < LONG_BYTES_MIN {
             return bytes.iter().try_for_each(|byte| self.try_push(*byte));
         }
@@ -74,7 +77,7 @@ impl Flavor for Hasher {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<u32> {
+    fn finalize(self) -> Result<u32, Infallible> {
         Ok(self.0)
     }
 }

@@ -140,7 +140,7 @@ async fn reload_certificates(
     output: &Output,
 ) -> Infallible {
     if options.borrow().tls.is_none() {
-        return pending().await;
+        pending::<()>().await;
     }
     let mut known = paths.read_for_client().ok();
     loop {

@@ -114,7 +114,7 @@ pub(super) async fn run(
                     error => (error.code(), format!("rejected the connection: {error}")),
                 };
                 if output.json {
-                    output.error(code, &format!("{address} {message}"), 0);
+                    let _ = output.error(code, &format!("{address} {message}"), 0);
                 } else {
                     let name = view.node.map_or(address, |node| format!("node {node}"));
                     print_lines(start, &name, &[message])?;

@@ -2,7 +2,6 @@
 //! Each call takes at least tens of milliseconds and up to 19 MiB, so async code must run it on a
 //! blocking thread.
 
-use argon2::password_hash::SaltString;
 use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version};
 use raft_kv_core::api::Secret;
 use raft_kv_core::error::Error;
@@ -65,8 +64,7 @@ fn hash_any_length(password: &Secret, bcrypt_cost: Option<u32>) -> Secret {
         let hash = bcrypt::hash_with_salt(password.expose(), cost, salt).expect("a valid cost");
         return Secret::new(hash.format_for_version(bcrypt::Version::TwoA));
     }
-    let salt = SaltString::encode_b64(&salt).expect("the salt's length is valid");
-    let hash = hasher().hash_password(password.expose(), &salt);
+    let hash = hasher().hash_password_with_salt(password.expose(), &salt);
     Secret::new(hash.expect("a secret is shorter than 4 GiB").to_string())
 }
 
@@ -99,7 +97,7 @@ fn parse_bcrypt(stored: &Secret) -> Option<&str> {
     str::from_utf8(stored.expose()).ok()
 }
 
-fn parse_argon2(stored: &Secret) -> Option<PasswordHash<'_>> {
+fn parse_argon2(stored: &Secret) -> Option<PasswordHash> {
     let hash = PasswordHash::new(str::from_utf8(stored.expose()).ok()?).ok()?;
     let at_most = |name: &str, max| hash.params.get_decimal(name).is_some_and(|cost| cost <= max);
     let is_quick = at_most("t", PASSES * COST_FACTOR_MAX) && at_most("p", COST_FACTOR_MAX);

@@ -5,7 +5,7 @@ use raft_kv_core::replica::Envelope;
 
 /// Encodes a message for the simulated network.
 pub(crate) fn encode(envelope: &Envelope) -> Vec<u8> {
-    postcard::to_extend(envelope, Vec::new()).expect("messages always encode")
+    postcard::to_vec(envelope).expect("messages always encode")
 }
 
 /// Decodes `bytes` and checks that the result equals `sent`.

@@ -1,6 +1,6 @@
 //! A cluster of processes, whose nodes a test or a benchmark starts, observes, kills and restarts.
 
-use crate::commands::{cli_command, join_command, node_command};
+use crate::commands::{binary, cli_command, join_command, node_command};
 use crate::lines::Lines;
 use crate::port::Port;
 use crate::process::{CommandOutput, Node, Process};
@@ -146,6 +146,15 @@ impl Cluster {
         };
         command.args(&self.flags);
         command
+    }
+
+    /// Runs `raft-kv init` for a node, so that it does not wait for all initial members.
+    pub fn permit_bootstrap(&self, id: u64) -> String {
+        let mut command = Command::new(binary("raft-kv"));
+        let output =
+            CommandOutput::run(command.arg("init").env("RAFT_KV_DATA_DIR", self.data_dir(id)));
+        assert_eq!(output.code, 0, "{output:?}");
+        output.stdout
     }
 
     /// Adds flags for every node that is started from now on.

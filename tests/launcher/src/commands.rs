@@ -56,14 +56,15 @@ pub fn cli_command() -> Command {
 /// Returns the path of a workspace binary. Cargo sets `CARGO_BIN_EXE_*` only within the binary's
 /// own package, so the path is derived from the shared target directory.
 pub fn binary(name: &str) -> PathBuf {
-    let this = std::env::current_exe().expect("the path of this program");
-    // Programs are in target/PROFILE, and tests in its subdirectory deps.
-    let profile_dir = this.ancestors().skip(1).find(|dir| !dir.ends_with("deps"));
-    let path = profile_dir
-        .expect("a parent directory")
-        .join(name)
-        .with_extension(std::env::consts::EXE_EXTENSION);
+    let path = profile_dir().join(name).with_extension(std::env::consts::EXE_EXTENSION);
     let build = "cargo build -p raft-kv --bins --examples";
     assert!(path.exists(), "{} is missing; run `{build}` first", path.display());
     path
+}
+
+/// Returns `target/PROFILE`. Programs are in that directory, and tests somewhere below its `build`.
+pub fn profile_dir() -> PathBuf {
+    let this = std::env::current_exe().expect("the path of this program");
+    let with_lock = this.ancestors().find(|dir| dir.join(".cargo-lock").exists());
+    with_lock.or(this.parent()).expect("a parent directory").to_owned()
 }

@@ -12,7 +12,8 @@ mod process;
 
 pub use cluster::Cluster;
 pub use commands::{
-    binary, cli_command, join_command, join_flags, member_flags, node_command, with_memory,
+    binary, cli_command, join_command, join_flags, member_flags, node_command, profile_dir,
+    with_memory,
 };
 pub use lines::Lines;
 pub use port::Port;

@@ -8,6 +8,7 @@ use crate::wal::Snapshot;
 use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, LOCAL_VERSION, MAGIC, NO_MORE_PARTS, VERSION};
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
+use std::convert::Infallible;
 use std::ops::Range;
 
 /// The encoder works in blocks, which end after this many bytes or [`BLOCK_PARTS`] parts. A block
@@ -165,19 +166,21 @@ impl Window {
     }
 }
 
-impl Flavor for &mut Window {
+impl Flavor for Window {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.try_extend(&[byte])
     }
 
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         self.write(bytes);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

@@ -20,7 +20,7 @@ const LIMIT_BYTES_MAX: u64 = 256 << 30;
 /// Each returned gap splits a mapping, and Linux allows a process 65,530 of those by default.
 const GAPS_MAX: u64 = 16_384;
 
-// Values of `mi_option_t` in mimalloc 3.3. Cargo.toml pins that version.
+// Values of `mi_option_t` in mimalloc 3.7. Cargo.toml pins that version.
 const PAGE_COMMIT_ON_DEMAND: c_int = 40;
 const MINIMAL_PURGE_KIB: c_int = 44;
 
