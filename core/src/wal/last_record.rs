@@ -8,13 +8,17 @@
 //! counts as torn, because an ordinary power cut must not need an operator.
 //!
 //! The previous content of a recycled segment can be anything, even the new content but for one
-//! bit. There, only the sector with the record's header is known to be written.
+//! bit, and a write can stop inside a sector. There, a record is corrupt only if its header is
+//! damaged, or a single bit is wrong in the header's sector and before the record's last bytes.
 
 use crate::wal::record::{self, Body, HEADER_BYTES, POSITION_OFFSET, VERSION};
 use crate::wal::replay::Tail;
 
 /// The smallest unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
+
+/// A write that stops this close to its end may leave stale bytes that differ in a single bit.
+const TRAILER_BYTES: usize = 8;
 
 /// The polynomial of CRC-32, in the bit order of its register.
 const POLYNOMIAL: u32 = 0xedb8_8320;
@@ -42,9 +46,10 @@ pub(super) fn is_corrupt(rest: &[u8], salt: u32, tail: &Tail) -> bool {
         let mut sectors = others.chunks(SECTOR_BYTES).chain([first]);
         is_never_recycled(tail) && sectors.all(|it| !is_blank(it)) && is_blank(behind)
     };
-    others.is_empty()
+    let end = first.len().min(record.len() - TRAILER_BYTES);
+    others.is_empty() && is_never_recycled(tail)
         || is_written_over_zeros()
-        || has_whole_header && has_one_flipped_bit(record, first.len(), salt)
+        || has_whole_header && has_one_flipped_bit(record, end, salt)
 }
 
 /// Whether the log still has its first segment, so that all segments were zero-filled.

@@ -116,12 +116,26 @@ fn remains_of_a_write_without_its_header_are_erased_from_a_fresh_segment() {
 
 #[test]
 fn damage_to_a_record_within_one_sector_is_detected() {
-    for number in [1, 9] {
-        let segment = Segment::new(number, 0, &text(100));
-        // A last byte that becomes 0 looks like a short write.
-        let Range { start, end } = segment.last;
-        segment.assert_detected(start..end - 1, &BITS);
-        segment.assert_detected(start..end, &[0xff, 0x5a]);
+    let segment = Segment::new(1, 0, &text(100));
+    // A last byte that becomes 0 looks like a short write.
+    let Range { start, end } = segment.last;
+    segment.assert_detected(start..end - 1, &BITS);
+    segment.assert_detected(start..end, &[0xff, 0x5a]);
+
+    let recycled = Segment::new(9, 0, &text(100));
+    recycled.assert_detected(recycled.last.start..recycled.last.end - TRAILER_BYTES, &BITS);
+}
+
+#[test]
+fn write_that_stops_inside_a_recycled_sector_is_not_corrupt() {
+    let segment = Segment::new(9, 0, &text(100));
+    let mut similar = segment.bytes.clone();
+    similar[segment.last.end - 1] ^= 1;
+    for previous in [text(LENGTH), similar] {
+        for cut in segment.last.clone() {
+            let tail = segment.tail_after(|bytes| bytes[cut..].copy_from_slice(&previous[cut..]));
+            assert!(!tail.is_last_record_corrupt, "{cut}");
+        }
     }
 }
 
