@@ -19,17 +19,21 @@ NOT_REHEARSED = [
 ]
 HERE = Path.cwd()
 ADDRESSES = {f"db{n}:8001": address for n, address in enumerate(sys.argv[1:], 1)}
+# The copy in "Lost writes" borrows the port of db5, which is free by then.
+SPARE_PORT = {name: ADDRESSES["db5:8001"] for name in ("db1:8002", "0.0.0.0:8002")}
 VARYING = r"\b[0-9a-f]{8,}\b|\d[\d.,]*( ?([KMG]i)?B\b| bytes| m?s\b)?"
 PAGE = transcript.blocks("docs/operations.md")
 pending = [block for block in PAGE if block.commands]
 members, services = ["db1", "db2", "db3"], {}
+units = {"raft-kv": "raft-kv --config /etc/raft-kv/raft-kv.toml",
+         "raft-kv-archiver": "raft-cli --timeout 50 backup --follow s3://backups/db"}
 # Requests and heartbeats get more time than by default, because the machine may be overloaded.
 os.environ["RAFT_KV_ELECTION_TIMEOUT"] = "1000"
 PRELUDE = 'raft-cli() { command raft-cli --timeout 50 "$@"; }\n'
 
 
 def translate(text, host=None, to_page=False):
-    names = {**ADDRESSES, "s3://backups/db": f"file://{HERE}/archive",
+    names = {**ADDRESSES, **SPARE_PORT, "s3://backups/db": f"file://{HERE}/archive",
              "/etc/raft-kv": f"{HERE}/{host}/etc", "/var/lib/raft-kv": f"{HERE}/{host}/lib"}
     for on_page, real in names.items():
         text = text.replace(real, on_page) if to_page else text.replace(on_page, real)
@@ -37,8 +41,6 @@ def translate(text, host=None, to_page=False):
 
 
 def systemctl(verb, host, unit="raft-kv"):
-    program = {"raft-kv": "raft-kv --config /etc/raft-kv/raft-kv.toml",
-               "raft-kv-archiver": "raft-cli --timeout 50 backup --follow s3://backups/db"}[unit]
     assert verb in ("start", "stop", "restart", "enable --now", "disable --now"), verb
     if verb in ("restart", "disable --now") or verb == "stop" and (host, unit) in services:
         services[host, unit].terminate()
@@ -47,13 +49,17 @@ def systemctl(verb, host, unit="raft-kv"):
     if verb in ("start", "restart", "enable --now"):
         assert (host, unit) not in services, f"{unit} already runs on {host}"
         with open(f"{host}-{unit}.log", "a") as log:
-            argv = [translate(word, host) for word in program.split()]
+            argv = [translate(word, host) for word in units[unit].split()]
             services[host, unit] = subprocess.Popen(argv, stdout=log, stderr=log)
 
 
 def execute(text, host):
     if service := re.fullmatch(r"systemctl (.*) (\S+)", text):
         systemctl(service[1], host, service[2])
+        return 0, ""
+    if transient := re.fullmatch(r"systemd-run --unit (\S+) --uid raft-kv (.*)", text):
+        units[transient[1]] = transient[2]
+        systemctl("start", host, transient[1])
         return 0, ""
     text = translate(text, host).replace("sudo -u raft-kv ", "").replace(" -g raft-kv", "")
     if text.startswith("export "):
@@ -142,6 +148,44 @@ def lose_all_disks():
     nothing_is_lost()
 
 
+def lose_a_write():
+    """Node 2 is put back to a copy from before a write that only it and node 1 have."""
+    systemctl("stop", "db3")
+    systemctl("stop", "db2")
+    shutil.copytree("db2/lib/data", "db2/lib/copy")
+    systemctl("start", "db2")
+    ready("db1", "db2")
+    do("raft-cli set app/owner ann && raft-cli --cluster db1:8001 get app/owner")
+    systemctl("stop", "db1")
+    destroy("db2")
+    os.rename("db2/lib/copy", "db2/lib/data")
+    systemctl("start", "db2")
+    systemctl("start", "db3")
+    run("A node is unconfirmed", 2)
+    ready("db2", "db3")
+    systemctl("start", "db1")
+    run("Lost writes", 6)
+    do("raft-cli delete app/owner")
+    nothing_is_lost()
+
+
+def replace_by_mistake():
+    """A replacement starts while the cluster is down, and fences its members when they return."""
+    do("systemctl stop raft-kv", host="each")
+    flags = "--id 1 --cluster db5:8001 --data-dir /var/lib/raft-kv/mistake"
+    certs = "--certs-dir /etc/raft-kv/certs"
+    do(f"raft-kv export --data-dir /var/lib/raft-kv/data - | raft-kv restore - --replaces {flags}",
+       host="db1")
+    do(f"systemd-run --unit mistake --uid raft-kv raft-kv {flags} {certs}", host="db1")
+    ready("db5")
+    for host in members:
+        systemctl("start", host)
+        assert services.pop((host, "raft-kv")).wait(transcript.WAIT_SECONDS) == 9, host
+    systemctl("stop", "db1", "mistake")
+    run("Two clusters")
+    nothing_is_lost()
+
+
 def rehearse():
     run("Create a cluster")
     for host in members:
@@ -185,6 +229,9 @@ def rehearse():
     do("systemctl start raft-kv", host="each")
     run("Move to a new cluster")
     nothing_is_lost()
+
+    lose_a_write()
+    replace_by_mistake()
 
     run("A node has lost its data")
     [joining] = [block.text for block in PAGE if block.language == "toml"]
