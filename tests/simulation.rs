@@ -1,8 +1,6 @@
 //! Tests of the simulator: seeds pass, runs are deterministic, failing runs shrink, and the
 //! checkers detect violations.
 
-#[path = "simulation/bootstrap.rs"]
-mod bootstrap;
 #[path = "simulation/checker.rs"]
 mod checker;
 #[path = "simulation/histories.rs"]

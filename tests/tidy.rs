@@ -18,7 +18,8 @@ const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "nod
 #[test]
 fn parts_of_the_replica_cannot_change_it() {
     // `flush` changes only the clone of a checkpoint.
-    let wiring = "apply disk duties flush memory requests responses snapshots status tests";
+    let wiring =
+        "apply disk duties flush histories memory requests responses snapshots status tests";
     let mut found = code_lines("core/src/replica", |line| {
         words(line).any(|word| word == "Replica")
             || ["State", "Raft", "Store", "Effects"].iter().any(|name| {

@@ -338,8 +338,8 @@ impl fmt::Display for Error {
             }
             Self::OlderCopy { node } => write!(
                 f,
-                "node {node}'s data directory is stale (restored from a backup?); it must rejoin \
-                 empty and catch up from the leader"
+                "node {node}'s data directory is an old copy; its vote does not count until a \
+                 leader has confirmed it"
             ),
             Self::Incomplete => write!(
                 f,

@@ -97,6 +97,7 @@
 
 #![warn(missing_docs)]
 
+pub mod announcement;
 pub mod api;
 pub mod archive;
 mod binary;

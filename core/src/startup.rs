@@ -16,8 +16,8 @@
 #[cfg(test)]
 mod tests;
 
+use crate::announcement::{Announcement, Standing, Succession};
 use crate::error::{ConfChangeError, Error};
-use crate::fencing::{Announcement, Standing, Succession};
 use crate::id::{ClusterId, Incarnation, NodeId};
 
 /// What the operator has told a node.
@@ -132,6 +132,16 @@ pub enum Answer {
     DialedBy(ClusterId),
 }
 
+impl Answer {
+    /// What the peer has announced, if that is the answer.
+    pub fn announcement(&self) -> Option<&Announcement> {
+        match self {
+            Self::Announced { announcement, .. } => Some(announcement),
+            _ => None,
+        }
+    }
+}
+
 /// What a node does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
@@ -149,6 +159,18 @@ pub enum Decision {
     Wait(Awaited),
     /// It exits, and leaves its data as it is.
     Stop(Refusal),
+}
+
+impl Decision {
+    /// Whether a node of `cluster` that has `started` with another decision must start again in
+    /// order to follow this one.
+    pub fn needs_restart(&self, started: &Self, cluster: ClusterId) -> bool {
+        match self {
+            Self::Create => *started != Self::Create,
+            Self::Join(other) => *other != cluster,
+            Self::Resume { .. } | Self::Wait(_) | Self::Stop(_) => false,
+        }
+    }
 }
 
 /// What keeps an empty initial member from creating its cluster.
@@ -281,19 +303,13 @@ fn decide_empty(
         return Decision::Join(if is_unique { first } else { directory.cluster });
     }
     if let Some(error) = other_cluster(flags, answers) {
-        // Nodes of release 0.4 cannot announce themselves, so only their refusal names the cluster.
-        let restored = refusals(answers).find_map(|error| match error {
-            Error::ClusterMismatch { have, .. } => flags.is_restored(*have).then_some(*have),
-            _ => None,
-        });
-        return restored.map_or(Decision::Stop(Refusal::OtherCluster(error)), Decision::Join);
+        return Decision::Stop(Refusal::OtherCluster(error));
     }
     if !flags.is_initial_member() {
         return Decision::Join(directory.cluster);
     }
-    let is_permitted = flags.bootstrap == Bootstrap::Permitted;
     let is_expected = dialers(answers).any(|other| !other.has_same_addresses(flags.new_cluster));
-    if flags.initial_members.len() == 1 && !is_permitted && is_expected {
+    if flags.initial_members.len() == 1 && flags.bootstrap == Bootstrap::Unanimous && is_expected {
         return Decision::Stop(Refusal::ExpectedElsewhere);
     }
     // The first leader may have no quorum without this node, if both have crashed at once.
@@ -303,10 +319,11 @@ fn decide_empty(
     if existing.contains(&flags.new_cluster) {
         return Decision::Join(flags.new_cluster);
     }
-    let knows_of_data = directory.has_quarantined_data || flags.is_restored(directory.cluster);
-    if is_permitted {
+    if flags.bootstrap == Bootstrap::Permitted {
         return Decision::Create;
-    } else if knows_of_data || !flags.may_create() {
+    } else if flags.is_restored(directory.cluster) {
+        return Decision::Join(directory.cluster);
+    } else if directory.has_quarantined_data || !flags.may_create() {
         return Decision::Wait(Awaited::Init);
     }
     let members = (1..).map(NodeId).zip(flags.initial_members.iter().cloned());
@@ -326,7 +343,11 @@ fn existing_clusters(flags: &Flags, answers: &[Answer]) -> Vec<ClusterId> {
     if !working.is_empty() {
         return working;
     }
-    let restored = dialers(answers).filter(|cluster| flags.is_restored(*cluster));
+    let refusing = refusals(answers).filter_map(|error| match error {
+        Error::ClusterMismatch { have, .. } => Some(*have),
+        _ => None,
+    });
+    let restored = dialers(answers).chain(refusing).filter(|cluster| flags.is_restored(*cluster));
     others.iter().map(|other| other.cluster).filter(is_own).chain(restored).collect()
 }
 
@@ -357,10 +378,7 @@ fn other_cluster(flags: &Flags, answers: &[Answer]) -> Option<Error> {
 }
 
 fn announcements(answers: &[Answer]) -> impl Iterator<Item = &Announcement> {
-    answers.iter().filter_map(|answer| match answer {
-        Answer::Announced { announcement, .. } => Some(&**announcement),
-        _ => None,
-    })
+    answers.iter().filter_map(Answer::announcement)
 }
 
 fn answers_to_calls(answers: &[Answer]) -> impl Iterator<Item = (&str, &Announcement)> {

@@ -16,12 +16,12 @@ pub(crate) use packet::{
 };
 pub use packet::{Lane, PACKET_BYTES_MAX, Packet, Part, Prefix};
 
+use crate::announcement::{Announcement, Intent};
 use crate::api::{Name, Secret, WatchRequest, WatchResponse};
 use crate::archive::{Lineage, Point};
 use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
-use crate::fencing::{Announcement, Intent};
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
 use crate::raft::Member;
 use crate::request::{Request, Response};

@@ -336,6 +336,7 @@ impl Checker {
                 | PeerBody::Quota(_)
                 | PeerBody::Repair(_)
                 | PeerBody::Speed(_)
+                | PeerBody::Testimony(_)
                 | PeerBody::StateCheck(_) => {}
                 PeerBody::Forwarded { response, .. } => {
                     let index = response.as_ref().ok().map(|applied| applied.index);

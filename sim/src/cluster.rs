@@ -7,6 +7,7 @@ mod cold_tenant;
 mod commands;
 mod counters;
 mod data_loss;
+mod decision;
 mod driver;
 mod fault_atlas;
 mod fetches;

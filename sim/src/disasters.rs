@@ -1,25 +1,36 @@
-//! Simulates the recovery from disasters, after which several clusters exist at once.
+//! Simulates an operator's mistakes, and the recovery from disasters, after which several clusters
+//! exist at once.
 //!
 //! The main simulator checks the log of one cluster, so it cannot run two side by side. Here each
-//! machine runs the core's Raft and its [`Fence`](raft_kv_core::fencing::Fence), with a disk that
-//! takes no time. A cluster changes its members and loses its quorum, and an operator forces a new
-//! one or restores a backup. The old machines then return, some with their data and some wiped,
-//! often behind a partition at first. The run checks [`Property::OneCluster`]:
+//! machine runs a replica and its [`Fence`](raft_kv_core::fencing::Fence), with a disk that takes
+//! no time and a wall clock that may be years off. The operator wipes directories, puts old copies
+//! back, and practices restores at wrong addresses. Then the cluster loses its quorum, and is
+//! replaced. The old machines return, some with their data and some wiped, often behind a firewall
+//! at first. The run checks:
 //!
-//! - Two clusters that can reach each other do not both go on acknowledging writes.
-//! - The one that goes on is the one that the operator has created last. None of its members stops.
-//! - A drill, which restores a backup at another address, stops nobody.
+//! - [`Property::StatedIntent`]: only a stated replacement stops a cluster, and no empty cluster is
+//!   created while an initial member has data.
+//! - [`Property::OneCluster`]: a replacement and its source do not both go on acknowledging writes
+//!   once they can reach each other. The replacement goes on, at revisions that were never used.
+//! - [`Property::NoLoss`]: an old copy that is noticed loses no write. Otherwise the member that
+//!   has the lost writes keeps them, and the cluster raises an alarm.
 
+mod decisions;
 mod machine;
+mod mistakes;
 mod site;
 
 use crate::checker::{Check, Property, Violation, ensure};
-use crate::disasters::machine::{Backup, Directory};
+use crate::disasters::machine::{Backup, Directory, address, index_of};
 use crate::disasters::site::{Firewall, Site, Writer};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
+use raft_kv_core::announcement::Intent;
+use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::raft::{Change, Goal, Member};
+use raft_kv_core::startup::Flags;
+use raft_kv_core::time::UnixTime;
+use raft_kv_core::wal::Owner;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -37,22 +48,28 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long an election or a membership change may take without faults.
 const SETTLE: Duration = Duration::from_secs(2);
 
+/// When a run begins, on a clock that is right. This is in 2030.
+const START: UnixTime = UnixTime(1_900_000_000_000_000);
+
 /// Runs `seed`, adds the points that it reaches to `sometimes`, and passes its events to `trace`.
 ///
 /// # Errors
 /// The first violation.
 ///
 /// # Panics
-/// If an assertion in Raft fails.
+/// If an assertion in the core fails.
 pub fn run(
     seed: u64,
     sometimes: &mut Sometimes,
     trace: &mut dyn FnMut(fmt::Arguments<'_>),
 ) -> Result<(), Violation> {
+    let mut random = Random::new(seed, Purpose::Disasters);
     let mut run = Run {
         site: Site::new(DRILL + 1, Random::new(seed, Purpose::DisasterSite), sometimes, trace),
-        random: Random::new(seed, Purpose::Disasters),
+        are_clocks_right: random.chance(500_000),
+        random,
         backups: Vec::new(),
+        restores: 0,
         restored_ids: BTreeSet::new(),
     };
     run.play().map_err(|failure| Violation {
@@ -67,153 +84,149 @@ pub fn run(
 struct Run<'a> {
     site: Site<'a>,
     random: Random,
+    are_clocks_right: bool,
     backups: Vec<Backup>,
+    restores: u32,
     restored_ids: BTreeSet<ClusterId>,
 }
 
-/// What the operator has done about a disaster.
-struct Recovery {
+/// A restore that the operator carries out, one machine at a time.
+struct Plan {
     source: Backup,
     /// The initial members of the new cluster.
-    members: Vec<Member>,
-    is_forced: bool,
+    addresses: Vec<String>,
+    cluster: ClusterId,
+    intent: Intent,
+    purpose: machine::Purpose,
 }
 
 impl Run<'_> {
     fn play(&mut self) -> Check {
+        for machine in &mut self.site.machines {
+            let wrong = UnixTime(self.random.below(2 * START.0));
+            machine.clock_origin = if self.are_clocks_right { START } else { wrong };
+        }
+        let addresses = Vec::from_iter(INITIAL.map(address));
         for index in INITIAL {
-            self.start_empty(index, true);
+            self.site.machines[index].flags = Some(member_flags(index, &addresses));
+            self.site.start(index)?;
+            self.site.run_for(self.random.duration(Duration::ZERO, SETTLE / 4))?;
         }
         self.site.run_for(SETTLE)?;
         self.back_up()?;
-        self.change_members()?;
-        if self.random.chance(300_000) {
-            self.drill()?;
+        match self.random.below(4) {
+            0 => self.wipe_majority()?,
+            1 | 2 => self.put_back_old_copy()?,
+            _ => {}
         }
+        self.change_members()?;
         for _ in 0..self.random.between(1, 2) {
+            match self.random.below(5) {
+                0 => self.add_drill_as_member()?,
+                1 | 2 => self.drill_at_wrong_address()?,
+                _ => {}
+            }
             self.back_up()?;
             self.disaster()?;
         }
         Ok(())
     }
 
-    /// Starts an empty machine with the settings that it had in the first cluster.
-    fn start_empty(&mut self, index: usize, may_bootstrap: bool) {
-        let members = numbered(INITIAL);
-        let cluster = id_of(&members);
-        let node = NodeId(index as u64 + 1);
-        let is_initial_member = may_bootstrap && INITIAL.contains(&index);
-        let members = if is_initial_member { members } else { Vec::new() };
-        let directory = Directory::empty(cluster, node, self.site.new_incarnation(), members, 0);
-        self.site.install(index, directory);
-    }
-
     fn back_up(&mut self) -> Check {
         let leader = self.site.wait_for_leader()?;
-        self.backups.extend(self.site.machines[leader].export());
+        self.backups.push(self.site.machines[leader].back_up());
         Ok(())
     }
 
-    /// Adds up to two machines to the newest cluster, and may then retire one of its members.
+    /// Adds up to two machines to the production cluster, and may then retire one of its members.
     fn change_members(&mut self) -> Check {
         for _ in 0..self.random.below(3) {
             let leader = self.site.wait_for_leader()?;
             let configuration = self.site.configuration_of(leader);
             let is_free = |index: &usize| {
-                let is_listed = configuration.member_at(&machine::address(*index)).is_some();
-                !is_listed && !self.site.machines[*index].is_used
+                let is_listed = configuration.member_at(&address(*index)).is_some();
+                !is_listed && self.site.machines[*index].flags.is_none()
             };
             let Some(spare) = SPARES.into_iter().find(is_free) else { break };
             let node = configuration.highest_id.next();
-            let cluster = self.site.directory_of(leader).cluster;
+            let Directory { markers, purpose, .. } = self.site.directory_of(leader);
+            let (cluster, purpose) = (markers.cluster, *purpose);
             let incarnation = self.site.new_incarnation();
-            let generation = self.site.generation;
-            let directory = Directory::empty(cluster, node, incarnation, Vec::new(), generation);
-            self.site.install(spare, directory);
-            let member = Member::new(node, machine::address(spare));
-            self.site.change(leader, &Change::Add { member, goal: Goal::Vote });
+            let mut directory = Directory::empty(Owner { cluster, node, incarnation });
+            directory.purpose = purpose;
+            let flags =
+                Flags { node, address: address(spare), new_cluster: cluster, ..Flags::default() };
+            self.site.install(spare, flags, directory)?;
+            let member = Member::new(node, address(spare));
+            self.site.change(leader, Change::Add { member, goal: Goal::Vote });
             self.site.run_for(SETTLE)?;
         }
         let leader = self.site.wait_for_leader()?;
         let members = Vec::from_iter(self.site.configuration_of(leader).members.values().cloned());
-        let are_all_running = members.iter().all(|member| self.site.is_newest_at(&member.address));
-        if members.len() > 1 && are_all_running && self.random.chance(500_000) {
+        let is_running = |member: &Member| self.site.runs_production(index_of(&member.address));
+        if members.len() > 1 && members.iter().all(is_running) && self.random.chance(500_000) {
             let retired = self.random.pick(&members);
-            self.site.change(leader, &Change::Remove(retired.id));
+            self.site.change(leader, Change::Remove(retired.id));
             self.site.run_for(SETTLE)?;
-            self.site.crash(machine::index_of(&retired.address));
+            self.site.crash(index_of(&retired.address));
         }
         Ok(())
     }
 
-    /// Restores a backup beside the running cluster, which then tries to add that machine.
-    fn drill(&mut self) -> Check {
-        let backup = self.random.pick(&self.backups);
-        let members = numbered([DRILL]);
-        self.restore(DRILL, &backup, &members, id_of(&members).restored(1), self.site.generation);
-        let leader = self.site.wait_for_leader()?;
-        let node = self.site.configuration_of(leader).highest_id.next();
-        let member = Member::new(node, machine::address(DRILL));
-        self.site.change(leader, &Change::Add { member, goal: Goal::Vote });
-        self.site.run_for(GRACE)?;
-        self.site.machines[DRILL] = machine::Machine::default();
-        self.site.crash(DRILL);
-        let leader = self.site.wait_for_leader()?;
-        self.site.change(leader, &Change::Remove(node));
-        self.site.sometimes.hit(Point::DrillIgnored);
-        self.site.run_for(SETTLE)
+    fn plan(&mut self, source: Backup, machines: &[usize], intent: Intent) -> Plan {
+        self.restores += 1;
+        let addresses = Vec::from_iter(machines.iter().copied().map(address));
+        // The same file and flags give the same ID again.
+        let seed = 2 * source.snapshot.meta.last.index.0 as u32 + u32::from(intent == Intent::Copy);
+        let cluster = ClusterId::of(&addresses).restored(seed);
+        let incarnation = source.configuration().cluster_incarnation;
+        let replaces = (intent == Intent::Replacement).then_some(incarnation);
+        let purpose = machine::Purpose { number: self.restores, replaces };
+        Plan { source, addresses, cluster, intent, purpose }
     }
 
-    fn restore(
-        &mut self,
-        index: usize,
-        backup: &Backup,
-        members: &[Member],
-        cluster: ClusterId,
-        generation: u32,
-    ) {
+    fn restore(&mut self, index: usize, plan: &Plan) -> Check {
+        let flags = member_flags(index, &plan.addresses);
         let incarnation = self.site.new_incarnation();
-        let now = self.site.now;
-        let machine = &self.site.machines[index];
-        let mut directory = machine.restored(index, backup, members, cluster, incarnation, now);
-        directory.generation = generation;
-        self.site.install(index, directory);
+        let owner = Owner { cluster: plan.cluster, node: flags.node, incarnation };
+        let mut directory = Directory::restored(owner, &plan.source, &plan.addresses, plan.intent);
+        directory.purpose = plan.purpose;
+        self.site.install(index, flags, directory)
     }
 
     fn disaster(&mut self) -> Check {
         let leader = self.site.wait_for_leader()?;
         let members = self.site.configuration_of(leader).members.values();
-        let running = members.filter(|member| self.site.is_newest_at(&member.address));
-        let running = Vec::from_iter(running.map(|member| machine::index_of(&member.address)));
+        let machines = members.map(|member| index_of(&member.address));
+        let running = Vec::from_iter(machines.filter(|index| self.site.runs_production(*index)));
         let survivor = self.random.pick(&running);
+        let plan = self.plan_recovery(leader, survivor);
         self.site.firewall = Firewall::None;
         let wipe_ppm = self.random.pick(&[0, 0, 300_000, 1_000_000]);
-        let is_forced = self.random.chance(500_000);
         for index in 0..DRILL {
             self.site.crash(index);
-            if !(is_forced && index == survivor) && self.random.chance(wipe_ppm) {
-                self.site.machines[index].wipe();
+            if self.random.chance(wipe_ppm) {
+                self.site.wipe(index);
             }
         }
         self.site.run_for(SETTLE / 4)?;
-        self.site.generation += 1;
-        let recovery = self.plan_recovery(survivor, is_forced);
-        self.recover(&recovery, survivor)?;
+        self.site.production = plan.purpose.number;
+        self.recover(&plan, survivor)?;
 
-        let firewalls = [Firewall::None, Firewall::None, Firewall::OnlyOldMayDial];
-        // Only a forced cluster is sure to know all old members.
-        let firewalls = [&firewalls[..], &[Firewall::OnlyNewMayDial][..usize::from(is_forced)]];
-        self.site.firewall = self.random.pick(&firewalls.concat());
+        use Firewall::{OnlyOthersMayDial, OnlyProductionMayDial};
+        let firewalls = [Firewall::None, Firewall::None, OnlyOthersMayDial, OnlyProductionMayDial];
+        self.site.firewall = self.random.pick(&firewalls);
         self.site.run_for(GRACE)?;
         self.site.writers.clear();
         self.site.run_for(SETTLE)?;
-        self.check_writers(&recovery)
+        self.check_writers(&plan)
     }
 
-    fn plan_recovery(&mut self, survivor: usize, is_forced: bool) -> Recovery {
-        if is_forced {
-            let source = self.site.machines[survivor].export().expect("a member has data");
-            return Recovery { source, members: numbered([survivor]), is_forced };
+    /// Chooses between the latest state, as with `--force-new-cluster`, and any earlier backup.
+    fn plan_recovery(&mut self, leader: usize, survivor: usize) -> Plan {
+        if self.random.chance(400_000) {
+            let source = self.site.machines[leader].back_up();
+            return self.plan(source, &[survivor], Intent::Replacement);
         }
         let source = self.random.pick(&self.backups);
         let with_two_others = BTreeSet::from([survivor, (survivor + 1) % 5, (survivor + 2) % 5]);
@@ -221,20 +234,14 @@ impl Run<'_> {
         if INITIAL.contains(&survivor) && self.random.chance(500_000) {
             machines = INITIAL.collect();
         }
-        Recovery { source, members: numbered(machines), is_forced }
+        self.plan(source, &Vec::from_iter(machines), Intent::Replacement)
     }
 
     /// Creates the new cluster, and lets the other machines boot before, during or after that.
-    fn recover(&mut self, recovery: &Recovery, survivor: usize) -> Check {
-        let Recovery { source, members, is_forced } = recovery;
-        let generation = self.site.generation;
-        // The same file gives the same ID again, and a forced cluster has a random one.
-        let seed = if *is_forced { !generation } else { source.last.index.0 as u32 };
-        let cluster = id_of(members).restored(seed);
-        let is_repeated = !self.restored_ids.insert(cluster);
+    fn recover(&mut self, plan: &Plan, survivor: usize) -> Check {
+        let is_repeated = !self.restored_ids.insert(plan.cluster);
         self.site.sometimes.hit_if(is_repeated, Point::RestoredAgain);
-        let mut machines =
-            Vec::from_iter(members.iter().map(|member| machine::index_of(&member.address)));
+        let mut machines = Vec::from_iter(plan.addresses.iter().map(|address| index_of(address)));
         if machines.len() > 1 && self.random.chance(300_000) {
             // One machine is down during the restore.
             let late = machines.iter().position(|index| *index != survivor);
@@ -248,11 +255,24 @@ impl Run<'_> {
         if boots_early {
             self.boot(&others)?;
         }
+        let used = self.site.last_revision;
         for index in &machines {
-            self.restore(*index, source, members, cluster, generation);
+            self.restore(*index, plan)?;
             self.site.run_for(self.random.duration(Duration::ZERO, SETTLE / 4))?;
         }
         self.site.run_for(SETTLE)?;
+        let refused = machines.iter().filter(|index| !self.site.machines[**index].is_running());
+        for index in Vec::from_iter(refused.copied()) {
+            // The source has had a leader. The operator cuts it off, and tries again.
+            self.site.firewall = Firewall::Closed;
+            self.site.start(index)?;
+        }
+        let leader = self.site.wait_for_leader()?;
+        let revision = self.site.replica_of(leader).store().revision();
+        ensure(revision > used || !self.are_clocks_right, Property::OneCluster, || {
+            format!("a restored cluster is at revision {revision}, but {used} was used before")
+        })?;
+        self.site.run_for(SETTLE / 2)?;
         if self.random.chance(400_000) {
             self.change_members()?;
         }
@@ -266,70 +286,53 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Boots most of these machines, one after another.
+    /// Boots most of these machines, one after another, with the flags that they had.
     fn boot(&mut self, machines: &[usize]) -> Check {
         for index in machines {
-            let machine = &self.site.machines[*index];
-            if !machine.is_used || self.random.chance(150_000) {
-                continue;
-            } else if machine.directory.is_some() {
-                self.site.start(*index);
-            } else {
-                // After the first recovery, the operator has changed the machines' settings.
-                self.start_empty(*index, self.site.generation == 1);
+            if self.site.machines[*index].flags.is_some() && !self.random.chance(150_000) {
+                self.site.start(*index)?;
+                self.site.run_for(self.random.duration(Duration::ZERO, SETTLE / 8))?;
             }
-            self.site.run_for(self.random.duration(Duration::ZERO, SETTLE / 8))?;
         }
         Ok(())
     }
 
     /// Checks the clusters that have acknowledged writes since the grace period has ended.
-    fn check_writers(&self, recovery: &Recovery) -> Check {
-        let is_newest = |writer: &&Writer| writer.generation == self.site.generation;
-        ensure(
-            self.site.writers.values().any(|writer| is_newest(&writer)),
-            Property::OneCluster,
-            || "the cluster that the operator has created acknowledges no writes".to_owned(),
-        )?;
-        for (incarnation, old) in self.site.writers.iter().filter(|(_, writer)| !is_newest(writer))
-        {
-            let can_reach = self.can_reach(recovery, *incarnation, old);
-            ensure(!can_reach, Property::OneCluster, || {
-                format!(
-                    "the old cluster at {:?} and the new one can reach each other, and both go on \
-                     acknowledging writes",
-                    old.addresses
-                )
-            })?;
-        }
-        Ok(())
+    fn check_writers(&self, plan: &Plan) -> Check {
+        let writers = &self.site.writers;
+        let goes_on = writers.values().any(|writer| writer.purpose == plan.purpose);
+        ensure(goes_on, Property::OneCluster, || {
+            "the cluster that the operator has restored acknowledges no writes".to_owned()
+        })?;
+        let source = plan.purpose.replaces.and_then(|source| writers.get(&source));
+        let source = source.filter(|source| self.can_reach(plan, source));
+        ensure(source.is_none(), Property::OneCluster, || {
+            format!("{source:?} can reach its replacement, and both go on acknowledging writes")
+        })
     }
 
-    /// Whether the `old` cluster and the new one can reach each other at an address that they know.
-    /// A restore that has no address of its source is a copy, and knows none.
-    fn can_reach(&self, recovery: &Recovery, incarnation: Incarnation, old: &Writer) -> bool {
-        let Recovery { source, members, .. } = recovery;
-        let is_initial = |address: &String| members.iter().any(|new| new.address == *address);
-        let was_member = |address: &String| source.configuration.member_at(address).is_some();
-        let shared = Vec::from_iter(old.addresses.iter().filter(|address| is_initial(address)));
-        let old_reaches_new = self.site.firewall != Firewall::OnlyNewMayDial
-            && shared.iter().any(|address| self.site.is_newest_at(address));
-        let has_given_way = incarnation == source.lineage.cluster && shared.is_empty();
-        let new_reaches_old = self.site.firewall != Firewall::OnlyOldMayDial
-            && members.iter().any(|new| was_member(&new.address))
-            && old.addresses.iter().all(was_member)
-            && !has_given_way;
-        old_reaches_new || new_reaches_old
+    /// Whether the voters of `source` meet its replacement at an address that either of them knows.
+    fn can_reach(&self, plan: &Plan, source: &Writer) -> bool {
+        let is_taken = |address: &String| {
+            plan.addresses.contains(address) && self.site.runs_production(index_of(address))
+        };
+        let known = plan.source.addresses();
+        let calls_replacement = self.site.firewall != Firewall::OnlyProductionMayDial
+            && source.addresses.iter().any(is_taken);
+        let is_called = self.site.firewall != Firewall::OnlyOthersMayDial
+            && source.addresses.iter().all(|address| known.contains(address));
+        calls_replacement || is_called
     }
 }
 
-/// The initial members of a cluster on these machines.
-fn numbered(machines: impl IntoIterator<Item = usize>) -> Vec<Member> {
-    let member = |(id, index)| Member::new(NodeId(id), machine::address(index));
-    (1..).zip(machines).map(member).collect()
-}
-
-/// The ID of a cluster that is bootstrapped with these members.
-fn id_of(members: &[Member]) -> ClusterId {
-    ClusterId::of(&Vec::from_iter(members.iter().map(|member| &member.address)))
+/// The flags of the initial member on machine `index`.
+fn member_flags(index: usize, addresses: &[String]) -> Flags {
+    let position = addresses.iter().position(|own| *own == address(index));
+    Flags {
+        node: NodeId(1 + position.expect("the machine is a member") as u64),
+        address: address(index),
+        initial_members: addresses.to_vec(),
+        new_cluster: ClusterId::of(addresses),
+        ..Flags::default()
+    }
 }

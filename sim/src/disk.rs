@@ -20,7 +20,7 @@ use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::config::ValueLimits;
-use raft_kv_core::id::{EntryId, Incarnation, Index, Revision, WriteSeq};
+use raft_kv_core::id::{EntryId, Incarnation, Index, Process, Revision, WriteSeq};
 use raft_kv_core::raft::{Durable, SnapshotMeta};
 use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::store::journal::undo::UndoSettings;
@@ -166,6 +166,25 @@ impl Disk {
     /// Whether this incarnation was created with the list of initial members.
     pub(crate) fn is_initial_member(&self) -> bool {
         self.synced.identity.is_initial_member
+    }
+
+    /// Records that this incarnation joins its cluster instead.
+    pub(crate) fn give_up_bootstrap(&mut self) {
+        self.synced.identity.is_initial_member = false;
+    }
+
+    /// Whether the directory may lack something that its node has promised.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.synced.identity.is_unconfirmed
+    }
+
+    pub(crate) fn set_unconfirmed(&mut self, is_unconfirmed: bool) {
+        self.synced.identity.is_unconfirmed = is_unconfirmed;
+    }
+
+    /// Raises the start count, because a peer has seen a later start.
+    pub(crate) fn on_stale(&mut self) {
+        self.synced.identity.starts += u64::from(Process::STALE_STARTS);
     }
 
     /// Whether corruption was injected since the node last started.

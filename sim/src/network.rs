@@ -381,6 +381,7 @@ impl fmt::Display for Packet {
                 write!(f, "profile {}", it.name)
             }
             Self::Peer(Envelope { body: PeerBody::Repair(_), .. }) => write!(f, "repair"),
+            Self::Peer(Envelope { body: PeerBody::Testimony(_), .. }) => write!(f, "testimony"),
             Self::Peer(Envelope { body: PeerBody::Speed(_), .. }) => write!(f, "speed check"),
             Self::Peer(Envelope { body: PeerBody::Quota(it), .. }) => write!(f, "quota {it:?}"),
             Self::Peer(Envelope { body: PeerBody::StateCheck(message), .. }) => {

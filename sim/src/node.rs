@@ -12,7 +12,7 @@ use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Process, StartId, Term};
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::Durable;
-use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::replica::{Input, Recall, Replica};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::Snapshot;
 use std::collections::BTreeMap;
@@ -61,8 +61,10 @@ pub struct Node {
     /// The highest election term in which it got a vote response from an incarnation that had
     /// ended.
     pub(crate) stale_response_term: Term,
-    /// The most recently seen process of each peer.
+    /// The most recently seen process of each peer. This outlasts a restart.
     pub(crate) peer_processes: BTreeMap<NodeId, Process>,
+    /// What its replica has asked to be kept for the next start.
+    pub(crate) recall: Recall,
     /// The disk has no free space for new commands.
     pub(crate) disk_is_full: bool,
     /// Its file systems, while their space is counted.
@@ -116,6 +118,7 @@ impl Node {
             last_before_rollback: EntryId::default(),
             stale_response_term: Term::default(),
             peer_processes: BTreeMap::new(),
+            recall: Recall::default(),
             disk_is_full: false,
             volumes: None,
             disk_eighths_taken: None,
@@ -219,8 +222,7 @@ impl Node {
     /// Returns whether this node rejects `process` as stale, having seen a later start of its
     /// directory.
     pub(crate) fn rejects(&self, node: NodeId, process: Process) -> bool {
-        let last = self.peer_processes.get(&node).filter(|_| self.is_up());
-        last.is_some_and(|last| process.is_stale_copy_of(*last))
+        self.peer_processes.get(&node).is_some_and(|last| process.is_stale_copy_of(*last))
     }
 
     /// Returns whether the node believes that it is the leader.
@@ -293,6 +295,11 @@ impl Node {
         self.spooled_at = None;
         self.paused = None;
         self.inbox.clear();
+    }
+
+    /// Gives the node another data directory, which recalls nothing.
+    pub(crate) fn replace_disk(&mut self, disk: Disk) {
+        (self.disk, self.recall) = (disk, Recall::default());
         self.peer_processes.clear();
     }
 }

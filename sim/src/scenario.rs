@@ -225,7 +225,7 @@ impl fmt::Display for Failure {
 impl fmt::Display for Scenario {
     /// Writes the run as hexadecimal. The first 8 digits are a checksum of the rest.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = postcard::to_allocvec(self).expect("runs always encode");
+        let bytes = postcard::to_vec(self).expect("runs always encode");
         write!(f, "{:08x}", checksum(&bytes))?;
         bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }

@@ -269,6 +269,8 @@ points! {
     StaleBackupDetectedAtStart 50: "a stale backup was detected at startup",
     StaleBackupDetectedLater 200: "a stale backup was detected after startup",
     StaleBackupUndetected 20: "a node started from a stale backup undetected",
+    CopyStartedUnconfirmed 50: "a node started unconfirmed from a copy of its directory",
+    LastRecordCorrupt 500: "a node started unconfirmed, because its last record was corrupt",
     LossForbidden 5: "a fault was skipped because too few other nodes held the data",
     GroupCommit 10: "one sync made several writes durable",
     DiskStalled 20: "a sync took longer than an election timeout",
@@ -475,6 +477,12 @@ points! {
     SuccessionLearned 60: "a member that joined a restored cluster learned what that had replaced",
     RestoredAgain 1000: "the same backup was restored twice, which gave two clusters the same ID",
     DrillIgnored 40: "a cluster met a copy of itself at another address, and both went on",
+    DrillAtWrongAddress 60: "a backup was restored at a member's address, and the cluster went on",
+    ReplacementRefused 100: "a replacement did not begin, because its source had a leader",
+    EmptyMajorityWaited 100: "a majority of the initial members was empty, and created no cluster",
+    EmptyNodeJoinedRestored 500: "an empty initial member joined a cluster that was restored",
+    OldCopyWaited 100: "an old copy did not help a lagging member to win an election",
+    WitnessStopped 100: "a member stopped with committed writes that the majority had lost",
 
     // Links.
     ConnectionReset 20: "a connection lost frames and was reset at both ends",

@@ -1,5 +1,6 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
+use raft_kv_core::announcement::{self, Announcement, ForeignNode, Intent, LastWrite, Succession};
 use raft_kv_core::api::{
     self, Access, AuthChange, AuthInfo, AuthQuery, Author, BackupRecord, Backups, Caller,
     ChangePage, ChangeQuery, Command, Compare, Condition, Delete, Item, KeyChange, KeyHistory,
@@ -12,7 +13,6 @@ use raft_kv_core::api::{
 use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
 use raft_kv_core::error::{AlarmKind, AuthError, ConfChangeError, Error, Limit};
 use raft_kv_core::fair::Flow;
-use raft_kv_core::fencing::{self, Announcement, ForeignNode, Intent, LastWrite, Succession};
 use raft_kv_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
@@ -183,11 +183,11 @@ pub(crate) fn reports_of_version_8() -> Vec<(String, Frame)> {
     let first = history.events[0].clone();
     history.events.extend(events.map(|it| Record { event: NodeEvent::Raft(it), ..first.clone() }));
     let relations = [
-        fencing::Relation::Source,
-        fencing::Relation::Copy,
-        fencing::Relation::Replacement,
-        fencing::Relation::RivalReplacement,
-        fencing::Relation::Other,
+        announcement::Relation::Source,
+        announcement::Relation::Copy,
+        announcement::Relation::Replacement,
+        announcement::Relation::RivalReplacement,
+        announcement::Relation::Other,
     ];
     let foreign_nodes = relations.map(|relation| ForeignNode {
         node: NodeId(4),

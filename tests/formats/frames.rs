@@ -3,8 +3,8 @@
 use crate::heap::peak_of;
 use crate::samples::{configuration, frames, reports_of_version_8, requests, responses};
 use crate::{flip_every_bit, golden, hex};
+use raft_kv_core::announcement::{ForeignNode, LastWrite, Relation};
 use raft_kv_core::api::{DEPTH_MAX, ELEMENTS_MAX};
-use raft_kv_core::fencing::{ForeignNode, LastWrite, Relation};
 use raft_kv_core::raft::{Configuration, NotReady};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::wire::{
@@ -191,7 +191,7 @@ fn random_mutations_are_decoded_in_bounded_memory() {
 #[test]
 fn many_tiny_elements_are_decoded_in_bounded_memory() {
     const MANY: usize = 100_000;
-    let count = |n: usize| postcard::to_allocvec(&(n as u64)).expect("numbers encode");
+    let count = |n: usize| postcard::to_vec(&(n as u64)).expect("numbers encode");
     let peer = |body: &[u8]| [&[VERSION_MIN, 3, 0, 0, 0, 1, 0][..], body].concat();
     // An AppendEntries with term 1, cluster incarnation 1 and all other numbers 0, up to its
     // entries.

@@ -26,9 +26,9 @@ impl Version {
 }
 
 pub(super) fn first_part(revision: u64, compacted: u64, time: u64, evicted_up_to: u64) -> Vec<u8> {
-    let meta = postcard::to_allocvec(&meta()).expect("it encodes");
+    let meta = postcard::to_vec(&meta()).expect("it encodes");
     let header = [revision, compacted, time, time, evicted_up_to].map(varint).concat();
-    let settings = postcard::to_allocvec(&Settings::default()).expect("it encodes");
+    let settings = postcard::to_vec(&Settings::default()).expect("it encodes");
     [meta, header, settings].concat()
 }
 
@@ -49,7 +49,7 @@ pub(super) fn session_part(client: u64, last_used: u64) -> Vec<u8> {
     let sequence = 1;
     let digest = vec![0, 0];
     let result: Result<Outcome, ()> = Ok(Outcome::Done { revision: Revision(4) });
-    let result = postcard::to_allocvec(&result).expect("it encodes");
+    let result = postcard::to_vec(&result).expect("it encodes");
     let user = option(None);
     [[3, client, last_used, sequence].map(varint).concat(), digest, result, user].concat()
 }

@@ -351,6 +351,7 @@ fn dialed_member_needs_an_allowed_name_in_one_of_its_certificates() {
         let mut command = members.command(number, &all, "new");
         let mut files = vec![("cert", "node.crt"), ("key", "node.key"), ("trusted-ca", "ca.crt")];
         if number < 3 {
+            members.cluster.permit_bootstrap(number);
             command.arg("--peer-cert-allowed-cn=root");
             files.extend([("client-cert", "client.root.crt"), ("client-key", "client.root.key")]);
         } else {
@@ -381,6 +382,7 @@ fn dialed_member_with_the_certificate_of_a_web_server_is_refused() {
         let mut command = members.command(number, &all, "new");
         let mut files = vec![("trusted-ca", "ca.crt")];
         if number < 3 {
+            members.cluster.permit_bootstrap(number);
             files.extend([("cert", "node.crt"), ("key", "node.key")]);
         } else {
             files.extend([("cert", "web.crt"), ("key", "web.key")]);

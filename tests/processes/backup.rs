@@ -393,10 +393,10 @@ fn empty_member_that_starts_first_joins_without_a_vote() {
     let (expected, file) = (items(&source), back_up(&source, "backup"));
     let mut cluster = Cluster::prepare();
     cluster.start_node(1);
-    cluster.lines(1).wait_for("the start", |line| line.contains("Waiting for leader"));
+    cluster.lines(1).wait_for("the start", |line| line.contains("Waiting"));
     parse(&restore(&cluster, 2, &file));
     cluster.start_node(2);
-    cluster.lines(1).wait_for("the restart", |line| line.contains("Waiting to be added"));
+    cluster.diagnostics(1).wait_for("the restart", |line| line.contains("joining cluster"));
     parse(&restore(&cluster, 3, &file));
     cluster.start_node(3);
     wait_for_items(&cluster, 1, &expected);

@@ -44,14 +44,6 @@ impl Notifications {
     }
 }
 
-fn init(cluster: &Cluster, id: u64) -> String {
-    let mut command = Command::new(binary("raft-kv"));
-    let output =
-        CommandOutput::run(command.arg("init").env("RAFT_KV_DATA_DIR", cluster.data_dir(id)));
-    assert_eq!(output.code, 0, "{output:?}");
-    output.stdout
-}
-
 fn wait_for_the_advice_to_init(cluster: &Cluster, id: u64) {
     cluster.diagnostics(id).wait_for("the advice", |line| line.contains("raft-kv init"));
 }
@@ -79,7 +71,7 @@ fn first_node_completes_its_start_without_a_quorum_and_reports_when_it_is_ready(
     assert!(!start.contains("STATUS=ready"), "{start}");
     systemd.until("WATCHDOG=1");
 
-    cluster.start_node(2);
+    (2..=3).for_each(|id| cluster.start_node(id));
     systemd.until("STATUS=ready: node ");
     assert_eq!(cluster.terminate(1).0, 0);
     systemd.until("STOPPING=1");
@@ -90,10 +82,10 @@ fn init_bootstraps_once_and_does_not_outlast_the_data() {
     let mut cluster = Cluster::prepare();
     cluster.add_flags(["--no-bootstrap"]);
     // The command works both before a node starts and while it waits.
-    init(&cluster, 1);
+    cluster.permit_bootstrap(1);
     (1..=3).for_each(|id| cluster.start_node(id));
     wait_for_the_advice_to_init(&cluster, 2);
-    init(&cluster, 2);
+    cluster.permit_bootstrap(2);
     cluster.leader();
     assert!(!cluster.lines(2).all().contains(&"Cluster: []".to_owned()));
     wait_until("all nodes have a log and no marker", || {
@@ -104,7 +96,7 @@ fn init_bootstraps_once_and_does_not_outlast_the_data() {
         })
     });
     assert_eq!(cluster.cli(["--timeout", "60", "set", "key", "value"]).code, 0);
-    assert!(init(&cluster, 3).contains("already belongs to a cluster"));
+    assert!(cluster.permit_bootstrap(3).contains("already belongs to a cluster"));
     assert!(!cluster.data_dir(3).join("bootstrap").exists());
 
     (1..=3).for_each(|id| cluster.kill(id));

@@ -136,7 +136,7 @@ fn node_with_corrupt_or_missing_identity_file_is_identified_by_its_log_and_rejoi
 
 /// This happens when replaced machines are wiped and restarted with their old command line.
 #[test]
-fn second_cluster_on_the_same_addresses_stops_when_a_node_of_the_first_returns() {
+fn wiped_majority_waits_for_the_member_that_has_the_data() {
     let mut cluster = start_admitted(0);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     let third = cluster.address(3).to_owned();
@@ -148,18 +148,12 @@ fn second_cluster_on_the_same_addresses_stops_when_a_node_of_the_first_returns()
         fs::remove_dir_all(cluster.data_dir(id)).unwrap();
         cluster.start_node(id);
     }
-    cluster.leader();
-    assert_eq!(cluster.cli(["set", "name", "Bob"]).code, 0);
+    let awaits_third = |line: &str| line.contains(&third) && line.contains("init");
+    cluster.diagnostics(1).wait_for("the wait for node 3", awaits_third);
     cluster.start_node(3);
-    for id in [1, 2] {
-        let (code, _, diagnostics) = cluster.wait_for_exit(id);
-        let error = diagnostics.last().unwrap();
-        assert!(code == 9 && error.contains("node 3 belongs to an older cluster"), "{error}");
-        let restart = CommandOutput::run(&mut cluster.command(id));
-        assert_startup_error(&restart, 9, "an earlier run found an older cluster");
-    }
-    // The first two nodes are down, so the client reaches the surviving data.
-    assert_eq!(cluster.cli(["get", "name", "--local"]).stdout, "Alice\n");
+    wait_until("node 3 serves its data", || cluster.cli(own).code == 0);
+    assert_ne!(cluster.cli(["--timeout", "1", "set", "name", "Bob"]).code, 0);
+    assert_eq!(cluster.cli(own).stdout, "Alice\n");
 }
 
 #[test]
@@ -217,14 +211,18 @@ fn cluster_with_stale_directory() -> (Cluster, Incarnation) {
     (cluster, before)
 }
 
+/// Waits until node 1 has reported its old copy and is confirmed, as the same incarnation.
+fn wait_for_confirmation(cluster: &Cluster, before: Incarnation) {
+    cluster.diagnostics(1).wait_for("the report", |line| line.contains("unconfirmed"));
+    cluster.diagnostics(1).wait_for("the confirmation", |line| line.contains("is confirmed"));
+    assert_eq!(incarnation_of(cluster, 1), before);
+}
+
 #[test]
 fn stale_data_directory_is_detected_at_startup() {
     let (mut cluster, before) = cluster_with_stale_directory();
     cluster.start_node(1);
-    cluster
-        .diagnostics(1)
-        .wait_for("the stale directory report", |line| line.contains("stale copy"));
-    wait_for_readmission(&cluster, 1, before);
+    wait_for_confirmation(&cluster, before);
     assert_replicas_agree(&cluster);
 }
 
@@ -238,18 +236,17 @@ fn stale_data_directory_is_detected_when_peers_respond_only_later() {
     cluster.lines(1).wait_for("startup", |line| line == "[FOLLOWER] Waiting for leader...");
     cluster.node(2).resume();
     cluster.node(3).resume();
-    cluster
-        .diagnostics(1)
-        .wait_for("the stale directory report", |line| line.contains("quarantined"));
-    wait_for_readmission(&cluster, 1, before);
+    wait_for_confirmation(&cluster, before);
     assert_replicas_agree(&cluster);
 }
 
 #[test]
 fn duplicate_node_id_is_rejected_without_writing_while_the_original_is_alive() {
     let mut cluster = Cluster::prepare();
-    cluster.start_node(1);
-    cluster.start_node(3);
+    for id in [1, 3] {
+        cluster.permit_bootstrap(id);
+        cluster.start_node(id);
+    }
     cluster.leader();
     // Another node 2 is already connected.
     let first = DuplicateNode::start(&cluster);

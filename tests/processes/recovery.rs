@@ -346,7 +346,7 @@ fn last_copy_is_salvaged_after_its_node_has_quarantined_it() {
 }
 
 #[test]
-fn empty_cluster_of_wiped_members_does_not_make_up_for_quarantined_files() {
+fn wiped_members_create_no_cluster_beside_quarantined_files() {
     let mut cluster = Cluster::start();
     for (key, value) in [("hit", "CORRUPTION"), ("after", "1"), ("last", "1")] {
         parse(&cli(&cluster, &["set", key, value]));
@@ -360,8 +360,10 @@ fn empty_cluster_of_wiped_members_does_not_make_up_for_quarantined_files() {
     corrupt_log(&dir, b"CORRUPTION");
 
     (1..=3).for_each(|id| cluster.start_node(id));
-    cluster.wait_until_ready();
-    assert_eq!(cli(&cluster, &["get", "last"]).code, 3);
+    for id in 1..=3 {
+        cluster.diagnostics(id).wait_for("the wait", |line| line.contains("init"));
+    }
+    assert_ne!(cluster.cli(["--timeout", "1", "set", "key", "value"]).code, 0);
     cluster.terminate(1);
     assert!(!files(&dir, "corrupt-segment").is_empty());
 }

@@ -7,8 +7,8 @@ use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, cli_command, wait_unt
 use crate::load::block_on;
 use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_client::CertificatePaths;
+use raft_kv_core::announcement::{Announcement, Intent, Succession};
 use raft_kv_core::api::CLUSTER_VERSION_MAX;
-use raft_kv_core::fencing::{Announcement, Intent, Succession};
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId};
 use raft_kv_core::wire::{Frame, Hello, PeerId, VERSION};
 use raft_kv_etcd_api::etcdserverpb as pb;

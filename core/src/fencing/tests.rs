@@ -1,4 +1,7 @@
 use super::*;
+use crate::announcement::{Intent, LastWrite};
+use crate::id::{ClusterId, NodeId};
+use crate::raft::Configuration;
 use crate::raft::Member;
 use crate::startup::{Bootstrap, Refusal};
 

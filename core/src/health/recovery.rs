@@ -3,7 +3,7 @@
 
 use super::state::ClusterState;
 use super::{Finding, Level, list_nodes};
-use crate::fencing::{ForeignNode, Relation};
+use crate::announcement::{ForeignNode, Relation};
 use crate::raft::NotReady;
 use std::collections::BTreeSet;
 
@@ -32,8 +32,9 @@ pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
         return Some(competing(level, found));
     }
     let advice = "neither stops by itself, so choose one: compare their last writes with raft-cli \
-                  history, keep the cluster whose writes you need, stop the nodes of the other, and \
-                  save its writes with raft-kv export; see \"Two clusters\" in docs/operations.md";
+                  history, keep the cluster whose writes you need, stop the nodes of the other, \
+                  and save its writes with raft-kv export; see \"Two clusters\" in \
+                  docs/operations.md";
     Some(level.because("Two clusters", found, advice))
 }
 

@@ -1,6 +1,6 @@
 //! The present state of a cluster, as plain data.
 
-use crate::fencing::ForeignNode;
+use crate::announcement::ForeignNode;
 use crate::id::NodeId;
 use crate::raft::NotReady;
 use crate::request::Status;

@@ -1,7 +1,7 @@
 use super::*;
+use crate::announcement::{ForeignNode, LastWrite, Relation};
 use crate::api::{Alarm, BackupRecord, Backups};
 use crate::error::AlarmKind;
-use crate::fencing::{ForeignNode, LastWrite, Relation};
 use crate::id::{ClusterId, Incarnation, Index, Revision, Term};
 use crate::raft::{Configuration, DiskHealth, Member, NotReady, RoleName};
 use crate::request::{FollowerStatus, Status, StoreStatus};

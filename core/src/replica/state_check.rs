@@ -14,9 +14,9 @@
 //!
 //! A snapshot would pass a wrong state on, and two wrong members outvote a right one. So a leader
 //! holds the last chunk of a snapshot back until another member has had its hash. If the cluster
-//! has no quorum without the receiver, nobody may be there to compare, and the chunk goes out unless
-//! a difference is known. A store from a snapshot therefore counts as a *copy* of its sender's, and
-//! its hash stops nobody, until a third member or all voters have had the same.
+//! has no quorum without the receiver, nobody may be there to compare, and the chunk goes out
+//! unless a difference is known. A store from a snapshot therefore counts as a *copy* of its
+//! sender's, and its hash stops nobody, until a third member or all voters have had the same.
 
 use crate::api::BackupRecord;
 use crate::bytes::Bytes;

@@ -1,9 +1,10 @@
 //! What a driver can read from a replica.
 
+use crate::announcement::{LastWrite, Standing};
 use crate::archive::Lineage;
 use crate::config::Limits;
 use crate::error::Limit;
-use crate::id::{Index, NodeId};
+use crate::id::{Incarnation, Index, NodeId};
 use crate::raft::{DiskHealth, NotReady, Progress, Raft, SnapshotMeta};
 use crate::replica::{Availability, Replica};
 use crate::request::{FollowerStatus, FullDisk, Resources, Status, StoreStatus, TxnLimits, Waits};
@@ -16,6 +17,19 @@ use std::time::Duration;
 
 /// Read-only accessors.
 impl Replica {
+    /// What the node's announcements depend on.
+    pub fn standing(&self) -> Standing<'_> {
+        let raft = &self.state.raft;
+        let last_write = (!raft.inspect().is_loading()).then(|| LastWrite::of(&self.state.store));
+        Standing {
+            configuration: raft.configuration(),
+            has_formed: raft.inspect().cluster_incarnation() != Incarnation::UNKNOWN,
+            has_data: raft.log().last_index() > Index(0),
+            has_leader: raft.leader().is_some(),
+            last_write: last_write.unwrap_or_default(),
+        }
+    }
+
     /// The node's current status, as shown by `raft-cli status`.
     pub fn status(&self) -> Status {
         let raft = &self.state.raft;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::fencing::Intent;
+use crate::announcement::Intent;
 use Decision::{Create, Join, Stop, Wait};
 
 /// The cluster that the flags lead to, two restores at its addresses, and one at others.
@@ -122,7 +122,6 @@ fn empty_node_joins_the_cluster_of_its_addresses_that_has_data_even_after_init()
             (vec![said(working(2, ELSEWHERE)), said(idle(3, RESTORED))], Join(RESTORED)),
             // It stays with the cluster of its directory instead of choosing.
             (vec![said(working(2, RIVAL)), said(working(3, RESTORED))], Join(NEW)),
-            // A restored cluster of release 0.4 only refuses.
             (vec![Answer::Refused(mismatch(RESTORED))], Join(RESTORED)),
         ];
         check(&Flags { bootstrap, ..flags(3) }, &blank(), cases);
@@ -136,12 +135,12 @@ fn only_init_creates_a_cluster_where_that_is_forbidden_or_data_is_known_to_have_
         (Bootstrap::Forbidden, blank()),
         (Bootstrap::Forbidden, Directory { is_founder: true, ..blank() }),
         (Bootstrap::Unanimous, Directory { has_quarantined_data: true, ..blank() }),
-        (Bootstrap::Unanimous, Directory { cluster: RESTORED, ..blank() }),
     ] {
         check(&Flags { bootstrap, ..flags(3) }, &directory, [(all_empty(), Wait(Awaited::Init))]);
         let after_init = Flags { bootstrap: Bootstrap::Permitted, ..flags(3) };
         check(&after_init, &directory, [(vec![], Create)]);
     }
+    check(&flags(3), &Directory { cluster: RESTORED, ..blank() }, [(all_empty(), Join(RESTORED))]);
 }
 
 #[test]
@@ -163,6 +162,8 @@ fn sole_initial_member_creates_its_cluster_unless_another_expects_it() {
     ];
     check(&flags(1), &blank(), cases);
     check(&Flags { bootstrap: Bootstrap::Permitted, ..flags(1) }, &blank(), [(expected(), Create)]);
+    let forbidden = Flags { bootstrap: Bootstrap::Forbidden, ..flags(1) };
+    check(&forbidden, &blank(), [(expected(), Wait(Awaited::Init))]);
 }
 
 #[test]

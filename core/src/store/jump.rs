@@ -6,9 +6,11 @@
 
 use crate::id::Revision;
 use crate::store::Store;
-use crate::store::restore::REVISION_MAX;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
+
+/// The highest revision. etcd's API carries revisions as signed numbers.
+pub(super) const REVISION_MAX: u64 = i64::MAX as u64;
 
 /// The cluster version that has introduced the jump.
 const CLUSTER_VERSION: u32 = 4;

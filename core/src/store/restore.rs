@@ -6,14 +6,12 @@ use crate::bytes::Bytes;
 use crate::id::{Incarnation, LeaseId, Revision};
 use crate::store::auth::Auth;
 use crate::store::journal::Journal;
+use crate::store::jump::REVISION_MAX;
 use crate::store::version::{Position, Version, VersionData};
 use crate::store::{Purge, Store};
 use crate::time::ClusterTime;
 use crate::values::{CorruptFile, ValueReader};
 use serde::{Deserialize, Serialize};
-
-/// The highest revision. etcd's API carries revisions as signed numbers.
-pub(super) const REVISION_MAX: u64 = i64::MAX as u64;
 
 /// How a restore raises the revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -350,7 +350,7 @@ fn reload(store: &Store) -> (Store, usize) {
     let mut length = 0;
     for mut part in store.parts_after(&state::Cursor::Start).filter_map(|(_, part)| part) {
         part.inline_values(store.values(), &mut Default::default()).unwrap();
-        let bytes = postcard::to_allocvec(&part).unwrap();
+        let bytes = postcard::to_vec(&part).unwrap();
         length += bytes.len();
         assert!(builder.push(postcard::from_bytes(&bytes).unwrap()));
     }

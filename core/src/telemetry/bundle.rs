@@ -1,7 +1,7 @@
 //! What a node tells about its own setup, and the file that `raft-cli bundle` writes. Neither
 //! contains keys, values, user names or secrets.
 
-use crate::fencing::ForeignNode;
+use crate::announcement::ForeignNode;
 use crate::id::NodeId;
 use crate::request::Status;
 use crate::telemetry::node_history::{NodeHistory, Recent};

@@ -2,7 +2,7 @@
 
 use crate::content::Backup;
 use crate::format::Checksum;
-use raft_kv_core::fencing::{Intent, Succession};
+use raft_kv_core::announcement::{Intent, Succession};
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::raft::{Configuration, Member, SnapshotMeta};
 use raft_kv_core::store::restore::Bump;

@@ -299,7 +299,7 @@ pub(super) enum Command {
     /// Serve the web page on this machine, connected with your certificate and user
     #[command(after_help = ui::EXAMPLES)]
     Ui(ui::UiArgs),
-    /// List or end the alarms that were raised through the etcd API to stop writes
+    /// List or end the alarms for lost writes and those raised through the etcd API
     #[command(subcommand, after_help = alarm::EXAMPLES)]
     Alarm(alarm::Command),
     /// Show the users and addresses that cause the load
@@ -311,7 +311,7 @@ pub(super) enum Command {
         /// The JSON file to write
         file: PathBuf,
     },
-    /// Create a new cluster from empty nodes that run with --no-bootstrap
+    /// Create a new cluster from empty nodes that wait for one
     #[command(after_help = init::EXAMPLES)]
     Init {
         /// Create an empty cluster although the nodes have --archive, or corrupt-* files

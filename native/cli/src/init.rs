@@ -1,4 +1,4 @@
-//! `raft-cli init`: creates a cluster from nodes that run with `--no-bootstrap`.
+//! `raft-cli init`: creates a cluster from empty nodes that wait.
 
 use super::error::CliError;
 use super::output::Output;
@@ -13,10 +13,11 @@ use tokio::time::{Instant, sleep};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs --timeout 5m init
-It needs the client certificate of root, and every node in --cluster. It waits until all of them
-respond, and changes nothing if any has data. Run it once for a new cluster, never from a start
-script: after the loss of all data it would create an empty cluster; use restore then. On a node's
-own machine, raft-kv init gives the same permission.";
+It needs the client certificate of root. It waits until the nodes in --cluster respond, and changes
+nothing if any has data. They must be a majority of the initial members, or all of them if they run
+with --no-bootstrap. Run it once for a new cluster, never from a start script: after the loss of all
+data it would create an empty cluster; use restore then. On a node's own machine, raft-kv init gives
+the same permission.";
 
 /// Timeout per node and attempt.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! The flags that `raft-cli restore` and `raft-kv restore` have in common.
 
 use raft_kv_backup::Backup;
-use raft_kv_core::fencing::Intent;
+use raft_kv_core::announcement::Intent;
 use raft_kv_core::id::{Incarnation, Revision};
 use raft_kv_core::raft::Member;
 use raft_kv_core::store::restore::Bump;

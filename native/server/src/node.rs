@@ -35,12 +35,13 @@ use crate::options::{BootstrapMode, NodeOptions, Port, Traffic};
 use crate::settings::{Settings, Tls};
 use crate::storage::files::node_history::Recorder;
 use crate::storage::log::writer::{self, DiskState, OpenLog, WriterHandle};
-use crate::storage::startup::recollection::Recollection;
+use crate::storage::startup::markers::Marker;
 use crate::storage::startup::recovery::Opened;
 use crate::storage::startup::{permission, quarantine};
 use crate::storage::system::limits::{MEMORY_BYTES_DEFAULT, memory_bytes};
 use crate::storage::transfer::{import, upload};
 use crate::transport::announce;
+use crate::view::Recollection;
 use bootstrap::{Bootstrapped, bootstrap};
 use capacity::DiskMonitor;
 use certificates::Certificates;
@@ -222,7 +223,8 @@ async fn run_incarnation(
     let is_waiting = matches!(decision, Decision::Wait(_) | Decision::Join(_));
     let awaits_init = is_waiting && options.is_initial_member() && !is_marked;
     permission::record_archive(&options.data_dir, options.archive.as_ref().filter(|_| awaits_init));
-    let recollection = Recollection::read(&options.data_dir, identity.incarnation);
+    let recollection = Marker::Recollection.within(&files).read_json();
+    let recollection = Recollection::of(identity.incarnation, recollection);
     let settings = Settings {
         options: options.clone(),
         fence,

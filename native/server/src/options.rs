@@ -222,7 +222,7 @@ impl NodeOptions {
         cluster_id(addresses, self.cluster_token.as_ref())
     }
 
-    /// The data directory of the node `id` if none is given. It is relative to the working directory.
+    /// The data directory of the node `id` if none is given, relative to the working directory.
     pub fn default_data_dir(id: u64) -> PathBuf {
         format!("raft-data/node-{id}").into()
     }

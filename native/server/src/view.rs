@@ -1,9 +1,12 @@
 //! What the driver publishes about the replica, so that other tasks can read it without a request.
 
-use crate::storage::startup::recollection::Recollection;
+mod recollection;
+
+pub(crate) use recollection::Recollection;
+
+use raft_kv_core::announcement::{LastWrite, Standing};
 use raft_kv_core::error::Error;
-use raft_kv_core::fencing::{LastWrite, Standing};
-use raft_kv_core::id::{Incarnation, Index, NodeId, Revision, Term};
+use raft_kv_core::id::{Index, NodeId, Revision, Term};
 use raft_kv_core::raft::{Configuration, Event};
 use raft_kv_core::replica::{Availability, Replica};
 use raft_kv_core::startup::Halt;
@@ -43,19 +46,9 @@ pub struct Position {
 
 impl Position {
     pub(crate) fn of(replica: &Replica) -> Self {
-        let raft = replica.raft();
-        let is_loaded = !raft.inspect().is_loading();
-        Self {
-            configuration: raft.configuration().clone(),
-            has_formed: raft.inspect().cluster_incarnation() != Incarnation::UNKNOWN,
-            has_data: raft.log().last_index() > Index(0),
-            has_leader: raft.leader().is_some(),
-            last_write: if is_loaded {
-                LastWrite::of(replica.store())
-            } else {
-                LastWrite::default()
-            },
-        }
+        let Standing { configuration, has_formed, has_data, has_leader, last_write } =
+            replica.standing();
+        Self { configuration: configuration.clone(), has_formed, has_data, has_leader, last_write }
     }
 
     pub(crate) fn standing(&self) -> Standing<'_> {

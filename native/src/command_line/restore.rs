@@ -12,7 +12,7 @@ use raft_kv_backup::{Backup, Progress, Summary, file};
 use raft_kv_cli::shared::{
     ArchiveArgs, EXIT_IDENTITY, IntentArgs, MomentArgs, RevisionArgs, describe_source, time_and_age,
 };
-use raft_kv_core::fencing::{Intent, Succession};
+use raft_kv_core::announcement::{Intent, Succession};
 use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
 use raft_kv_core::raft::Member;
 use raft_kv_net::clock::format_time;

@@ -2,7 +2,7 @@
 //! destroy data.
 
 use crate::checker::{Checker, TrackedNode, membership};
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId};
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Term};
 use raft_kv_core::raft::{Configuration, HardState};
 
 impl Checker {
@@ -15,6 +15,11 @@ impl Checker {
     /// The id of the last entry on a node's disk.
     pub fn last_on_disk(&self, node: NodeId) -> EntryId {
         self.nodes.get(&node).map(|tracked| tracked.disk.last_id()).unwrap_or_default()
+    }
+
+    /// The term on a node's disk.
+    pub fn term_on_disk(&self, node: NodeId) -> Term {
+        self.nodes.get(&node).map(|tracked| tracked.disk.hard_state.term).unwrap_or_default()
     }
 
     /// Whether this entry is on a node's disk.

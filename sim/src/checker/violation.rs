@@ -82,14 +82,17 @@ pub enum Property {
     /// Value files keep every live value, give up the dead and the purged ones, and are repaired
     /// while another member has the values.
     ValueFiles,
-    /// After a restore, two clusters that can reach each other do not both go on acknowledging
-    /// writes, and the newer one never stops.
+    /// A replacement and its source do not both go on acknowledging writes once they can reach each
+    /// other. The replacement goes on, at revisions that were never used.
     OneCluster,
+    /// A cluster with an unbroken quorum is stopped only by a stated replacement, and no empty
+    /// cluster is created while an initial member has data.
+    StatedIntent,
 }
 
 impl Property {
     /// All properties, starting with those of Figure 3.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 36] = [
         Self::ElectionSafety,
         Self::LeaderAppendOnly,
         Self::LogMatching,
@@ -125,6 +128,7 @@ impl Property {
         Self::Undo,
         Self::ValueFiles,
         Self::OneCluster,
+        Self::StatedIntent,
     ];
 }
 
@@ -165,6 +169,7 @@ impl fmt::Display for Property {
             Self::Undo => "Undo",
             Self::ValueFiles => "Value Files",
             Self::OneCluster => "One Cluster",
+            Self::StatedIntent => "Stated Intent",
             Self::Availability => "Availability",
         })
     }

@@ -1,17 +1,20 @@
 //! Faults that destroy data (wipes, corruption, restored backups), and the new incarnations that
 //! follow. The [`FaultAtlas`](super::fault_atlas::FaultAtlas) decides when they are allowed.
 
-use crate::checker::{Check, Exemption, Property, ensure};
+use crate::checker::{Check, CheckFailure, Exemption};
 use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
+use crate::disk::Disk;
 use crate::faults::CorruptionKind;
 use crate::network::Endpoint;
 use crate::node::Node;
+use crate::random::mix;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Process};
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId};
 use raft_kv_core::raft::{Body, Configuration, Durable, Message};
 use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_core::startup::Decision;
 
 /// A node's first incarnation equals its ID. Later incarnations are numbered upwards from here.
 const LATER_INCARNATIONS_BASE: u64 = 1_000;
@@ -58,7 +61,14 @@ impl Sim {
             return Ok(());
         }
         self.crash(index)?;
-        self.nodes[index].disk.corrupt(corruption, selector);
+        let disk = &mut self.nodes[index].disk;
+        let is_aimed = corruption == CorruptionKind::FlipBit && selector % 2 == 1;
+        if is_aimed && let Some(disk) = disk.with_corrupt_last_record(selector) {
+            let is_allowed = self.roll_back(index, disk, true)?;
+            self.coverage.sometimes.hit_if(is_allowed, Point::LastRecordCorrupt);
+        } else {
+            disk.corrupt(corruption, selector);
+        }
         Ok(())
     }
 
@@ -67,61 +77,72 @@ impl Sim {
         Ok(())
     }
 
-    /// Crashes a node and restarts it from its backup. This is allowed only if the rollback will be
-    /// detected where it matters: by a peer that has seen a later start of the node, or by the
-    /// leader to which the node had acknowledged more entries.
+    /// Crashes a node and restarts it from its backup, which was copied or is restored in place.
     pub(super) fn restore_backup(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
+        let backup = node.disk.restore_backup().filter(|_| !node.disk.is_corrupt());
+        let Some(mut disk) = backup else { return Ok(()) };
+        let is_copied = mix(self.options.seed ^ self.counters.crashes).is_multiple_of(4);
+        if is_copied {
+            disk.set_unconfirmed(true);
+        }
+        let is_stale = self.atlas().is_stale_start_detected(index, disk.starts() + 1);
+        if self.roll_back(index, disk, is_copied || is_stale)? {
+            self.coverage.sometimes.hit(match (is_stale, is_copied) {
+                (true, _) => Point::StaleBackupDetectedAtStart,
+                (false, true) => Point::CopyStartedUnconfirmed,
+                (false, false) => Point::StaleBackupUndetected,
+            });
+        }
+        Ok(())
+    }
+
+    /// Crashes a node and restarts it from an earlier `disk` of the same incarnation, if the atlas
+    /// allows that. Returns whether it does.
+    fn roll_back(
+        &mut self,
+        index: usize,
+        disk: Disk,
+        is_noticed: bool,
+    ) -> Result<bool, CheckFailure> {
         // If no other node could supply the data again, recovery would need a human.
-        let is_eligible = !node.disk.is_corrupt() && !self.is_irreparable(index);
-        let Some(disk) = node.disk.restore_backup().filter(|_| is_eligible) else { return Ok(()) };
-        let Ok(found) = disk.read() else { return Ok(()) };
-        let found = found.durable;
-        let id = node.id;
-        let is_detected = self.atlas().is_stale_start_detected(index, disk.starts() + 1);
-        let allowed = if is_detected {
-            self.atlas().may_lose(index, Loss::Detected)
-        } else {
-            // An undetected rollback must not undo a vote or remove uncommitted entries, whose
-            // acknowledgements a leader might still count.
-            self.checker.has_hard_state(id, found.hard_state)
-                && self.checker.last_on_disk(id).index <= self.checker.committed()
-                && self.atlas().may_lose(index, Loss::RolledBack(last_entry(&found)))
-        };
-        if !allowed {
+        let found = disk.read().ok().filter(|_| !self.is_irreparable(index));
+        let Some(found) = found.map(|found| found.durable) else { return Ok(false) };
+        let (id, atlas) = (self.nodes[index].id, self.atlas());
+        let loss = if is_noticed { Loss::Detected } else { Loss::RolledBack(last_entry(&found)) };
+        // No vote or acknowledgement may be undone that a candidate or a leader might still count.
+        let is_allowed = (self.checker.has_hard_state(id, found.hard_state)
+            || (is_noticed && atlas.are_elections_over(index)))
+            && self.checker.last_on_disk(id).index <= self.checker.committed()
+            && atlas.may_lose(index, loss);
+        if !is_allowed {
             self.coverage.sometimes.hit(Point::LossForbidden);
-            return Ok(());
+            return Ok(false);
         }
         self.crash(index)?;
-        self.coverage.sometimes.hit_if(is_detected, Point::StaleBackupDetectedAtStart);
-        self.coverage.sometimes.hit_if(!is_detected, Point::StaleBackupUndetected);
         let from = &mut self.nodes[index].last_before_rollback;
         *from = self.checker.last_on_disk(id).max(*from);
         self.checker.on_restore(id, &found);
-        self.nodes[index].disk = disk;
-        self.start(index)
+        self.nodes[index].replace_disk(disk);
+        self.start(index).map(|()| true)
     }
 
-    /// Discards the node's untrustworthy data and restarts it as an unadmitted incarnation.
+    /// Restarts a node with corrupt data as an unadmitted incarnation, if it decides on that.
     pub(super) fn start_new_incarnation(&mut self, index: usize, reason: &str) -> Check {
-        let node = Some(Endpoint::Node(self.nodes[index].id));
-        if self.is_irreparable(index) {
-            self.trace.record(
-                self.now,
-                node,
-                TraceEvent::StartRefused { reason: reason.to_owned() },
-            );
+        let (node, reason) = (Some(Endpoint::Node(self.nodes[index].id)), reason.to_owned());
+        if let Decision::Stop(_) = self.decide(index, None) {
+            self.trace.record(self.now, node, TraceEvent::StartRefused { reason });
             self.is_loss_reported = true;
             return Ok(());
         }
-        self.trace.record(self.now, node, TraceEvent::NewIncarnation { reason: reason.to_owned() });
+        self.trace.record(self.now, node, TraceEvent::NewIncarnation { reason });
         self.reset_incarnation(index, false);
         self.start(index)
     }
 
     /// Returns whether the node bootstrapped a single-node cluster, so that no peer can restore its
     /// data. A native node then refuses to start and leaves its files untouched.
-    fn is_irreparable(&self, index: usize) -> bool {
+    pub(super) fn is_irreparable(&self, index: usize) -> bool {
         self.nodes[index].has_initial_members && self.members.len() == 1
     }
 
@@ -174,7 +195,7 @@ impl Sim {
         self.counters.incarnations_lost += 1;
         let incarnation = Incarnation(LATER_INCARNATIONS_BASE + self.counters.incarnations_lost);
         let node = &mut self.nodes[index];
-        node.disk = node.disk.wiped(incarnation, is_initial_member);
+        node.replace_disk(node.disk.wiped(incarnation, is_initial_member));
         node.last_before_rollback = EntryId::default();
         node.is_undersized = self
             .options
@@ -200,31 +221,13 @@ impl Sim {
         is_stale
     }
 
-    /// Restarts a running node as a new incarnation after a peer reported its directory as stale.
+    /// Restarts a running node unconfirmed after a peer reported its directory as stale.
     pub(super) fn restart_stale_node(&mut self, node: NodeId) -> Check {
         let index = self.index_of(node);
         self.coverage.sometimes.hit(Point::StaleBackupDetectedLater);
         self.crash(index)?;
-        self.start_new_incarnation(index, Process::OLDER_COPY)
-    }
-
-    /// Acts as the operator if the node has stopped as superseded, and restarts it empty. With only
-    /// one cluster, that may happen only to a wiped node whose log ends before the bootstrap entry.
-    pub(super) fn replace_if_superseded(&mut self, index: usize) -> Check {
-        let node = &self.nodes[index];
-        if !node.replica().is_some_and(|replica| replica.raft().inspect().is_superseded()) {
-            return Ok(());
-        }
-        let (id, incarnation) = (node.id, node.incarnation());
-        let is_voter = |configuration: &Configuration| {
-            configuration.is_voter(id) && configuration.incarnation_of(id) == incarnation
-        };
-        let is_voter = self.checker.configurations().any(is_voter);
-        ensure(!is_voter, Property::Membership, || {
-            format!("voter {id} mistakes its own cluster for an older one")
-        })?;
-        self.crash(index)?;
-        self.reset_incarnation(index, false);
+        self.nodes[index].disk.set_unconfirmed(true);
+        self.nodes[index].disk.on_stale();
         self.start(index)
     }
 

@@ -101,8 +101,7 @@ impl Sim {
         self.check_repair_progress()?;
         self.finish_purge(index);
         self.resync_if_needed(index)?;
-        self.enlarge_if_refused(index)?;
-        self.replace_if_superseded(index)
+        self.enlarge_if_refused(index)
     }
 
     /// Takes the node's effects, passes them to the checker and executes them.
@@ -124,13 +123,14 @@ impl Sim {
         self.trigger_on_effects(self.nodes[index].id, &effects);
         let checkpoint = self.divert_checkpoint(&mut effects);
         let Some(replica) = &self.nodes[index].replica else { return Ok(()) };
-        let id = self.nodes[index].id;
+        let (id, mut is_confirmed) = (self.nodes[index].id, false);
         for event in &effects.events {
             self.trace.event(self.now, id, event);
             match event {
                 RaftEvent::BecameLeader { .. } => self.counters.elections += 1,
                 RaftEvent::TimeoutNowReceived { .. } => self.operator.transfer_campaigns += 1,
                 RaftEvent::QuorumLost { .. } => self.is_loss_reported = true,
+                RaftEvent::Confirmed => is_confirmed = true,
                 RaftEvent::SnapshotTaken { .. } => self.counters.snapshots_taken += 1,
                 RaftEvent::SnapshotInstalled { .. } => {
                     self.counters.snapshots_installed += 1;
@@ -150,6 +150,12 @@ impl Sim {
             let check = check.and_then(|()| self.checker.on_step(&view, &effects, sometimes));
             let check = check.and_then(|()| self.check_undo(index, &effects));
             self.tolerate(check)?;
+        }
+        if is_confirmed {
+            self.nodes[index].disk.set_unconfirmed(false);
+        }
+        if let Some(recall) = effects.recall.take() {
+            self.nodes[index].recall = *recall;
         }
         self.note_values(index, &effects);
         self.counters.commits = self.checker.committed().0;
@@ -260,6 +266,10 @@ impl Sim {
             RaftEvent::ForeignLeader { node } => ensure(false, Property::Membership, || {
                 format!("node {id} mistakes node {node} for the leader of another cluster")
             }),
+            // The atlas allows no fault that loses a committed entry.
+            RaftEvent::HoldsLostWrites { .. } => {
+                ensure(false, Property::NoLoss, || format!("node {id} {event}"))
+            }
             // No simulated fault alters a store.
             RaftEvent::StateDiffers { .. } | RaftEvent::Diverged { .. } => {
                 ensure(false, Property::SameState, || format!("node {id} {event}"))

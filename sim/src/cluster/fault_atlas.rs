@@ -17,7 +17,7 @@ use crate::network::Packet;
 use crate::node::Node;
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Process, StartId};
 use raft_kv_core::raft::{Change, Configuration, Goal, Role};
-use raft_kv_core::replica::Input;
+use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
 
 /// How a node loses data.
@@ -25,7 +25,7 @@ use raft_kv_core::request::Request;
 pub(super) enum Loss {
     /// The directory is empty, and the new incarnation may try to bootstrap the cluster again.
     Wiped,
-    /// The loss is detected at startup, and the new incarnation waits to be admitted.
+    /// The loss is detected at startup. The node waits to be admitted, or to be confirmed.
     Detected,
     /// The log is rolled back to this entry within the same incarnation, possibly undetected.
     RolledBack(EntryId),
@@ -119,7 +119,10 @@ impl FaultAtlas<'_> {
             Some(Incarnation::UNKNOWN) => node.is_first_incarnation(),
             admitted => admitted == Some(node.incarnation()),
         };
-        is_admitted && !node.disk.is_corrupt() && !self.is_rolled_back(node)
+        is_admitted
+            && !node.disk.is_corrupt()
+            && !node.disk.is_unconfirmed()
+            && !self.is_rolled_back(node)
     }
 
     /// Returns whether a node runs from a restored backup that a peer has detected or may detect.
@@ -201,15 +204,28 @@ impl FaultAtlas<'_> {
     /// Returns whether a reachable peer would reject the node's data directory as stale if the
     /// node started now with this start count.
     pub(super) fn is_stale_start_detected(self, index: usize, start_count: u64) -> bool {
-        let Sim { nodes, network, .. } = self.sim;
-        let node = &nodes[index];
+        let node = &self.sim.nodes[index];
         let start = StartId::new(start_count as u32, u32::MAX);
         let process = Process { incarnation: node.incarnation(), start };
-        nodes.iter().any(|other| {
-            let is_responsive = other.is_up() && !other.is_paused();
-            is_responsive
-                && network.is_connected(node.id, other.id)
-                && other.rejects(node.id, process)
+        let mut others = self.sim.nodes.iter();
+        others.any(|other| self.is_reachable(node.id, other) && other.rejects(node.id, process))
+    }
+
+    /// Returns whether `peer` would respond to `node` now.
+    pub(super) fn is_reachable(self, node: NodeId, peer: &Node) -> bool {
+        peer.is_up() && !peer.is_paused() && self.sim.network.is_connected(node, peer.id)
+    }
+
+    /// Returns whether no candidate still counts a vote that the node at `index` has cast, and no
+    /// leader is left whom it has promised to ignore. That holds in practice, since it takes longer
+    /// than an election timeout to put an old copy back.
+    pub(super) fn are_elections_over(self, index: usize) -> bool {
+        let term = self.sim.checker.term_on_disk(self.sim.nodes[index].id);
+        let mut rafts = self.sim.nodes.iter().filter_map(Node::replica).map(Replica::raft);
+        rafts.all(|raft| match raft.role() {
+            Role::Follower(_) => true,
+            Role::Candidate(_) => false,
+            Role::Leader(_) => raft.term() >= term,
         })
     }
 }

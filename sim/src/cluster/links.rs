@@ -44,6 +44,7 @@ impl Sim {
         };
         let mut links = Links::new(self.connections.settings, cluster_id(&self.members), identity);
         links.set_members(replica.raft().configuration());
+        node.peer_processes.iter().for_each(|(peer, process)| links.recall(*peer, *process));
         node.links = Some(links);
         self.checker.on_links();
     }
@@ -198,7 +199,7 @@ impl Sim {
         let is_joining = replica.raft().configuration().members.is_empty();
         for output in links.take_outputs() {
             ensure(output != Output::StaleDirectory || is_joining, Property::NoLoss, || {
-                format!("node {id} discards its data on the word of a non-member")
+                format!("node {id} doubts its data on the word of a non-member")
             })?;
             if let Output::Step(input @ Input::Peer(_)) = output {
                 self.coverage.sometimes.hit(Point::NonMemberIgnored);

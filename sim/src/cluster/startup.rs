@@ -1,7 +1,7 @@
 //! Starts a simulated node from its disk, in the steps of a real one: it opens the data directory
 //! and rebuilds its state from the snapshot and the log, and then restores its Raft.
 
-use crate::checker::{Check, CheckFailure, Property, check_foreign_leader};
+use crate::checker::{Check, CheckFailure, Property, check_foreign_leader, ensure};
 use crate::cluster::Sim;
 use crate::disk::{Found, Recovered, lacks_a_file, with_bad_bytes};
 use crate::memory::Memory;
@@ -12,10 +12,11 @@ use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::Config;
-use raft_kv_core::id::{Index, NodeId, Process, Revision};
+use raft_kv_core::id::{Index, NodeId, Revision};
 use raft_kv_core::raft::{Configuration, Durable, LogSize, Profile};
 use raft_kv_core::replica::storage::StorageInput;
 use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::startup::Decision;
 use raft_kv_core::store::journal::undo::UndoSettings;
 use raft_kv_core::wal::{ReplayError, Snapshot};
 use std::time::Duration;
@@ -41,8 +42,7 @@ struct Prepared {
 }
 
 impl Sim {
-    /// Starts a node from its disk. It becomes a new incarnation if the directory is corrupt, or if
-    /// a peer knows that it is stale.
+    /// Starts a node from its disk. It becomes a new incarnation if the directory is corrupt.
     pub(super) fn start(&mut self, index: usize) -> Check {
         if self.options.native_fast_paths {
             self.start_with(index, Replay::WhileLoading)
@@ -71,12 +71,13 @@ impl Sim {
                 let facts = format!("after a crash, node {id} cannot start: {error}");
                 return Err(CheckFailure { property: Property::Recovery, facts });
             }
-            Ok(_) if self.atlas().is_stale_start_detected(index, disk.starts() + 1) => {
-                return self.start_new_incarnation(index, Process::OLDER_COPY);
-            }
             Ok(found) => found,
         };
         let may_be_corrupt = disk.is_corrupt() || !disk.bad_bytes.is_empty();
+        ensure(disk.is_corrupt() || !found.is_last_record_corrupt(), Property::Recovery, || {
+            format!("node {id} takes a torn write for corruption, and may need an operator")
+        })?;
+        self.follow_decision(index, &found)?;
         let Recovered { durable, snapshot, .. } = self.open_directory(index, found)?;
         let base = durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
         let undo = self.open_undo(index, Index(base + durable.entries.len() as u64));
@@ -104,6 +105,31 @@ impl Sim {
             }
         }
         self.restore_replica(index, prepared)
+    }
+
+    /// Records what a node with a readable directory has decided.
+    fn follow_decision(&mut self, index: usize, found: &Found) -> Check {
+        let decision = self.decide(index, Some(found));
+        let mut is_doubted = found.is_last_record_corrupt();
+        while self.atlas().is_stale_start_detected(index, self.nodes[index].disk.starts() + 1) {
+            self.nodes[index].disk.on_stale();
+            is_doubted = true;
+        }
+        let node = &mut self.nodes[index];
+        match decision {
+            Decision::Stop(refusal) => {
+                let facts = format!("node {} refuses to start: {refusal:?}", node.id);
+                return Err(CheckFailure { property: Property::StatedIntent, facts });
+            }
+            Decision::Resume { is_unconfirmed } => node.disk.set_unconfirmed(is_unconfirmed),
+            _ if is_doubted => node.disk.set_unconfirmed(true),
+            // If the first incarnations know each other from the start, no entry lists them.
+            Decision::Join(_) | Decision::Wait(_) if !node.is_first_incarnation() => {
+                node.disk.give_up_bootstrap();
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// What a node tells its replica about its disk and about its `undo` history.
@@ -168,6 +194,7 @@ impl Sim {
             initial_members,
             bootstrap_delay: self.options.native_fast_paths.then_some(bootstrap_delay),
             is_restored: false,
+            is_unconfirmed: node.disk.is_unconfirmed(),
             no_duplicates: self.options.network.no_duplicates,
             seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),
             extensions: self.options.extensions,
@@ -221,6 +248,9 @@ impl Sim {
         let mut replica = Replica::restore(config, durable, silent_since)
             .map_err(|error| cannot_load(node.id, error))?;
         replica.set_skipped(skipped);
+        if self.options.native_fast_paths {
+            replica.step(silent_since, Input::Recalled(Box::new(node.recall.clone())));
+        }
         storage_inputs.into_iter().for_each(|input| replica.step(silent_since, Input::from(input)));
         if self.options.has_profiles {
             let generation = if self.options.profiles_change { node.starts / 2 } else { 0 };

@@ -1,14 +1,24 @@
 //! One machine: its data directory, and the process that runs on it.
 
-use raft_kv_core::archive::Lineage;
+use crate::disk::{Append, Disk};
+use crate::sometimes::Sometimes;
+use raft_kv_core::announcement::{Intent, Standing, Succession};
+use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::fencing::{Fence, Local, Standing, Succession};
-use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::raft::{
-    Config, Configuration, Durable, Envelope, HardState, Input, Member, Payload, Raft, SnapshotMeta,
-};
-use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
+use raft_kv_core::config::Config;
+use raft_kv_core::fencing::Fence;
+use raft_kv_core::id::{ClusterId, EntryId, Incarnation, NodeId};
+use raft_kv_core::raft::{Configuration, HardState, Member, SnapshotMeta};
+use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
+use raft_kv_core::replica::{Effects, Fetch, Fetched, Input, Recall, Replica};
+use raft_kv_core::startup::{self, Content, Decision, Flags, Halt};
+use raft_kv_core::store::restore::Bump;
+use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_core::wal::{DiskWrite, Owner, Snapshot, snapshot};
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+const SEGMENT_BYTES: u64 = 64 << 10;
 
 /// The address of the machine with this index.
 pub(super) fn address(index: usize) -> String {
@@ -20,83 +30,127 @@ pub(super) fn index_of(address: &str) -> usize {
     address["db".len()..].parse::<usize>().expect("it is the address of a machine") - 1
 }
 
-/// What a restore needs of a backup. The keys do not matter here.
+/// The initial members of a cluster at these addresses.
+pub(super) fn numbered(addresses: &[String]) -> Vec<Member> {
+    (1..).zip(addresses).map(|(id, address)| Member::new(NodeId(id), address)).collect()
+}
+
+/// The state of a cluster at one entry.
 #[derive(Clone, Debug)]
 pub(super) struct Backup {
     pub(super) cluster: ClusterId,
-    pub(super) lineage: Lineage,
-    pub(super) configuration: Configuration,
-    pub(super) last: EntryId,
+    pub(super) snapshot: Snapshot,
+}
+
+/// What the operator had in mind with a cluster. Only the checks know this.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Purpose {
+    /// The number of the restore, or 0 for a cluster that began empty.
+    pub(super) number: u32,
+    /// The cluster that it is meant to replace.
+    pub(super) replaces: Option<Incarnation>,
 }
 
 /// A data directory.
 #[derive(Clone, Debug)]
 pub(super) struct Directory {
-    pub(super) cluster: ClusterId,
-    pub(super) node: NodeId,
-    pub(super) succession: Option<Succession>,
-    /// Whether the node has stopped for good.
-    pub(super) is_marked: bool,
-    /// How many recoveries had taken place when its cluster was created. Only the checks know this.
-    pub(super) generation: u32,
-    incarnation: Incarnation,
-    initial_members: Vec<Member>,
+    pub(super) disk: Disk,
+    /// What a start finds in it, apart from the log.
+    pub(super) markers: startup::Directory,
+    pub(super) purpose: Purpose,
+    recall: Recall,
     is_restored: bool,
-    durable: Durable,
 }
 
 /// A running node.
 #[derive(Debug)]
 pub(super) struct Process {
-    pub(super) raft: Raft,
+    pub(super) replica: Replica,
     pub(super) fence: Fence,
-    pub(super) next_round: Instant,
-    /// The write that this leader has yet to acknowledge.
-    pub(super) proposed: Option<EntryId>,
+    /// What it has decided at its start.
+    pub(super) started: Decision,
+    pub(super) last_round: Instant,
+    /// The last other cluster whose member has dialed it.
+    pub(super) dialed_by: Option<ClusterId>,
+    /// The encoded snapshots that followers are receiving.
+    spools: BTreeMap<EntryId, Bytes>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Machine {
+    /// The flags of its node, if one was ever installed.
+    pub(super) flags: Option<Flags>,
     pub(super) directory: Option<Directory>,
     pub(super) process: Option<Process>,
-    /// Whether a node was ever installed on it.
-    pub(super) is_used: bool,
+    /// What its wall clock has shown at the start of the run.
+    pub(super) clock_origin: UnixTime,
+}
+
+impl Backup {
+    pub(super) fn configuration(&self) -> &Configuration {
+        &self.snapshot.meta.configuration
+    }
+
+    /// The addresses of the source's members.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        self.configuration().members.values().map(|member| member.address.clone()).collect()
+    }
 }
 
 impl Directory {
-    /// An empty directory. Its node waits to be added, unless it has `initial_members`.
-    pub(super) fn empty(
-        cluster: ClusterId,
-        node: NodeId,
-        incarnation: Incarnation,
-        initial_members: Vec<Member>,
-        generation: u32,
-    ) -> Self {
+    pub(super) fn empty(owner: Owner) -> Self {
         Self {
-            cluster,
-            node,
-            succession: None,
-            is_marked: false,
-            generation,
-            incarnation,
-            initial_members,
+            disk: Disk::new(owner, SEGMENT_BYTES, false),
+            markers: startup::Directory { cluster: owner.cluster, ..Default::default() },
+            purpose: Purpose::default(),
+            recall: Recall::default(),
             is_restored: false,
-            durable: Durable::default(),
         }
     }
 
-    /// Whether the node is an initial member of a cluster that began empty.
-    pub(super) fn is_bootstrapped(&self) -> bool {
-        !self.initial_members.is_empty()
+    /// The directory of an initial member of a cluster that is restored at `addresses`.
+    pub(super) fn restored(
+        owner: Owner,
+        backup: &Backup,
+        addresses: &[String],
+        intent: Intent,
+    ) -> Self {
+        let source = backup.configuration().cluster_incarnation;
+        let store = backup.snapshot.store.clone().restored_with(Bump::default(), source);
+        let store = store.expect("the revision is far from its maximum");
+        let last = backup.snapshot.meta.last;
+        let configuration = Configuration::initial(&numbered(addresses));
+        let meta = SnapshotMeta { last, time: store.last_command_time(), configuration };
+        let hard_state = Some(HardState { term: last.term, vote: None });
+        let write = DiskWrite { hard_state, ..DiskWrite::installing(&Snapshot { meta, store }) };
+
+        let mut directory = Self { is_restored: true, ..Self::empty(owner) };
+        let found = directory.disk.read().expect("the disk is empty");
+        directory.disk.open(Instant(0), found, &mut Sometimes::default());
+        directory.write(Instant(0), write);
+        directory.markers.succession = Some(Succession {
+            intent,
+            source,
+            source_cluster: backup.cluster,
+            source_addresses: backup.addresses(),
+        });
+        directory
     }
 
-    /// The latest configuration on the disk.
-    fn configuration(&self) -> Option<&Configuration> {
-        let newest = self.durable.entries.iter().rev().find_map(|entry| match &entry.payload {
-            Payload::Configuration(configuration) => Some(&**configuration),
-            Payload::Noop | Payload::Command(_) => None,
-        });
-        newest.or_else(|| self.durable.snapshot.as_ref().map(|meta| &meta.configuration))
+    /// Makes a write durable at once.
+    fn write(&mut self, now: Instant, write: DiskWrite) {
+        // The points that the disk reaches belong to the main simulator.
+        let sometimes = &mut Sometimes::default();
+        self.disk.append(Append::Write(Box::new(write)));
+        self.disk.begin_sync(sometimes);
+        self.disk.finish_sync(now, sometimes);
+    }
+
+    /// A replica with this directory's log, which nothing has stepped yet, and its stored state.
+    pub(super) fn read(&self, config: Config, now: Instant) -> (Replica, Option<Snapshot>) {
+        let found = self.disk.read().expect("the disk is intact");
+        let config = Config { is_restored: self.is_restored, ..config };
+        (Replica::restore(config, found.durable, now).expect("the log is valid"), found.snapshot)
     }
 }
 
@@ -105,119 +159,120 @@ impl Machine {
         self.process.is_some()
     }
 
-    pub(super) fn wipe(&mut self) {
-        self.directory = None;
+    /// Whether its directory had a log or a snapshot when that was last observed.
+    pub(super) fn has_data(&self) -> bool {
+        self.directory.as_ref().is_some_and(|own| own.markers.content != Content::Empty)
     }
 
-    /// Starts the node, unless its directory is missing or marked.
-    pub(super) fn start(&mut self, index: usize, now: Instant, seed: u64) {
-        let Some(directory) = self.directory.as_ref().filter(|own| !own.is_marked) else { return };
-        let members = directory.initial_members.clone();
-        let mut config = Config::new(directory.node, directory.incarnation, members, seed);
-        config.is_restored = directory.is_restored;
-        config.bootstrap_delay = Some(Duration::from_millis(100));
-        let raft =
-            Raft::restore(config, directory.durable.clone(), now).expect("the disk is intact");
-        let local = Local {
-            cluster: directory.cluster,
-            node: directory.node,
-            address: address(index),
-            is_bootstrapped: directory.is_bootstrapped(),
+    /// Opens the directory, and runs the node as it has decided.
+    pub(super) fn run(&mut self, started: Decision, now: Instant, seed: u64) {
+        let flags = self.flags.clone().expect("a node is installed");
+        let directory = self.directory.as_mut().expect("a start creates the directory");
+        let has_founded =
+            matches!(started, Decision::Resume { .. }) && directory.markers.is_founder;
+        directory.markers.is_founder = has_founded || started == Decision::Create;
+        let addresses = if directory.markers.is_founder { &flags.initial_members[..] } else { &[] };
+        let config = Config {
+            is_unconfirmed: started == Decision::Resume { is_unconfirmed: true },
+            bootstrap_delay: Some(Duration::from_millis(100)),
+            ..Config::new(flags.node, directory.disk.incarnation(), numbered(addresses), seed)
         };
-        let fence = Fence::new(local, directory.succession.clone());
-        self.process = Some(Process { raft, fence, next_round: now, proposed: None });
+        let (mut replica, snapshot) = directory.read(config, now);
+        let found = directory.disk.read().expect("the disk is intact");
+        directory.disk.open(now, found, &mut Sometimes::default());
+        replica.step(now, Input::Recalled(Box::new(directory.recall.clone())));
+        replica.step(now, Input::SupportedVersion(flags.node, CLUSTER_VERSION_MAX));
+        if let Some(snapshot) = snapshot {
+            replica.step(now, Input::SnapshotLoaded(Box::new(snapshot)));
+        }
+        let markers = startup::Directory { is_doubted: false, ..directory.markers.clone() };
+        let fence = Fence::new(flags, markers);
+        let spools = BTreeMap::new();
+        self.process =
+            Some(Process { replica, fence, started, last_round: now, dialed_by: None, spools });
     }
 
-    /// Executes Raft's outputs, and returns its messages.
-    pub(super) fn settle(&mut self, now: Instant) -> Vec<Envelope> {
-        let mut messages = Vec::new();
-        let (Some(Process { raft, .. }), Some(directory)) =
-            (&mut self.process, &mut self.directory)
-        else {
-            return messages;
+    /// Lets the node work until it is idle. Returns its messages, replies and events.
+    pub(super) fn settle(&mut self, now: Instant) -> Effects {
+        let mut all = Effects::default();
+        let (Some(process), Some(directory)) = (&mut self.process, &mut self.directory) else {
+            return all;
         };
-        while let Some(output) = raft.output() {
-            messages.extend(output.messages);
-            if let Some(write) = output.write {
-                directory.durable.apply(&write).expect("the write continues the log");
-                raft.step(now, Input::Persisted(write.seq));
+        process.replica.step(now, Input::WallClock(UnixTime(self.clock_origin.0 + now.0)));
+        let mut inputs = Vec::from_iter((now >= process.replica.deadline()).then_some(Input::Wake));
+        loop {
+            inputs.drain(..).for_each(|input| process.replica.step(now, input));
+            let effects = process.replica.effects();
+            if let Some(write) = effects.write {
+                inputs.push(Input::Persisted(write.seq));
+                directory.write(now, write);
             }
-            if let Some(last) = output.load {
-                raft.step(now, Input::Loaded(last));
+            if let Some(meta) = effects.load {
+                let snapshot = directory.disk.read_snapshot(&meta).expect("it was just stored");
+                inputs.push(Input::SnapshotLoaded(Box::new(snapshot)));
             }
-            for request in output.chunks {
-                let data = Bytes::copy_from_slice(b"state");
-                raft.step(now, Input::Chunk { request, data, done: true });
+            inputs.extend(effects.jobs.into_iter().map(|job| Input::JobDone(job.run())));
+            inputs.extend(effects.fetches.into_iter().filter_map(|fetch| process.fetch(fetch)));
+            if let Some(recall) = effects.recall {
+                directory.recall = *recall;
+            }
+            all.send.extend(effects.send);
+            all.reply.extend(effects.reply);
+            all.events.extend(effects.events);
+            if inputs.is_empty() {
+                break;
             }
         }
-        messages
+        let inspection = process.replica.raft().inspect();
+        let markers = &mut directory.markers;
+        markers.content = Content::of(process.standing());
+        markers.is_doubted = inspection.is_unconfirmed();
+        markers.marker = inspection.holds_lost_writes().then_some(Halt::LostWrites);
+        all
     }
 
-    /// A backup of the directory, with the whole log. `None` if it has no configuration.
-    pub(super) fn export(&self) -> Option<Backup> {
-        let directory = self.directory.as_ref()?;
-        let configuration = directory.configuration()?.clone();
-        let cluster = configuration.cluster_incarnation;
-        let ancestor = directory.succession.as_ref().map(|own| own.source.first_cluster);
-        let Durable { snapshot, entries, .. } = &directory.durable;
-        let base = snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
-        let last = entries.last().map_or(base, |entry| EntryId {
-            term: entry.term,
-            index: Index(base.index.0 + entries.len() as u64),
-        });
-        let lineage = Lineage { cluster, first_cluster: ancestor.unwrap_or(cluster) };
-        Some(Backup { cluster: directory.cluster, lineage, configuration, last })
-    }
-
-    /// The directory that a restore of `backup` puts in the place of this machine's.
-    pub(super) fn restored(
-        &self,
-        index: usize,
-        backup: &Backup,
-        members: &[Member],
-        cluster: ClusterId,
-        incarnation: Incarnation,
-        now: Instant,
-    ) -> Directory {
-        let addresses = members.iter().map(|member| member.address.clone()).collect();
-        let mut succession =
-            Succession::new(UnixTime(now.0), addresses, backup.lineage, &backup.configuration);
-        succession.add_predecessor(backup.cluster);
-        if let Some(old) = &self.directory {
-            let incarnation = old.configuration().map(|own| own.cluster_incarnation);
-            succession.replace(
-                old.cluster,
-                incarnation.unwrap_or_default(),
-                old.succession.as_ref(),
-            );
-        }
-        let configuration = Configuration::initial(members);
-        let node = configuration.member_at(&address(index)).expect("the machine is a member").id;
-        let durable = Durable {
-            hard_state: HardState { term: backup.last.term, vote: None },
-            snapshot: Some(SnapshotMeta { last: backup.last, time: ClusterTime(0), configuration }),
-            commit: backup.last.index,
-            ..Durable::default()
-        };
-        Directory {
-            succession: Some(succession),
-            is_restored: true,
-            durable,
-            ..Directory::empty(cluster, node, incarnation, Vec::new(), 0)
-        }
+    /// A backup of what the running node has applied.
+    pub(super) fn back_up(&self) -> Backup {
+        let replica = &self.process.as_ref().expect("the node runs").replica;
+        let (index, store) = (replica.applied_index(), replica.store().clone());
+        let term = replica.raft().log().term_at(index).expect("the log has the applied entry");
+        let configuration = replica.raft().configuration().clone();
+        let time = store.last_command_time();
+        let meta = SnapshotMeta { last: EntryId { term, index }, time, configuration };
+        let cluster = self.directory.as_ref().expect("the node runs").markers.cluster;
+        Backup { cluster, snapshot: Snapshot { meta, store } }
     }
 }
 
 impl Process {
-    /// The fence, with what it must know of Raft.
+    pub(super) fn standing(&self) -> Standing<'_> {
+        self.replica.standing()
+    }
+
+    /// The fence, with what it must know of the replica.
     pub(super) fn fence(&mut self) -> (&mut Fence, Standing<'_>) {
-        let raft = &self.raft;
-        let standing = Standing {
-            configuration: raft.configuration(),
-            is_committed: raft.inspect().configuration_index() <= raft.commit_index(),
-            has_data: raft.log().last().index > Index(0),
-            has_leader: raft.leader().is_some(),
-        };
-        (&mut self.fence, standing)
+        (&mut self.fence, self.replica.standing())
+    }
+
+    /// The incarnation of its cluster, once that has formed.
+    pub(super) fn cluster(&self) -> Incarnation {
+        self.replica.raft().inspect().cluster_incarnation()
+    }
+
+    fn fetch(&mut self, fetch: Fetch) -> Option<Input> {
+        Some(match fetch {
+            Fetch::Entries(read) => Input::Fetched(Fetched::Entries(read, Vec::new())),
+            Fetch::Spool(spooled) => {
+                let last = spooled.meta.last;
+                self.spools.insert(last, snapshot::encode(&spooled.meta, &spooled.store).into());
+                StorageInput::CloneReleased(CloneHolder::Transfer(last)).into()
+            }
+            Fetch::Discard(last) => return self.spools.remove(&last).and(None),
+            Fetch::Chunk(request) => {
+                let rest = self.spools.get(&request.last)?.get(request.offset as usize..)?;
+                let data = Bytes::copy_from_slice(rest);
+                Input::Fetched(Fetched::Chunk { request, data, done: true })
+            }
+        })
     }
 }

@@ -1,16 +1,19 @@
-//! The machines, and the network between them.
+//! The machines, the network between them, and a client that writes to every leader.
 //!
 //! In each tick, every node dials the members to which it has no link. Nodes with the same cluster
 //! ID get a link, which delivers messages in the next tick. Others report a mismatch to their
 //! fence.
 
 use crate::checker::{Check, CheckFailure, Property, ensure};
-use crate::disasters::machine::{Directory, Machine, Process, address, index_of};
+use crate::disasters::machine::{Directory, Machine, Process, Purpose, address, index_of};
 use crate::random::Random;
-use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::fencing::{Announcement, ROUND_INTERVAL, Verdict};
-use raft_kv_core::id::Incarnation;
-use raft_kv_core::raft::{Change, Configuration, Envelope, Input, RoleName};
+use crate::sometimes::Sometimes;
+use raft_kv_core::api::{CLUSTER_VERSION_MAX, Caller, Condition, Write};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{Incarnation, Revision, Ticket};
+use raft_kv_core::raft::{Change, Configuration, Event, RoleName};
+use raft_kv_core::replica::{Envelope, Input, Replica};
+use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,25 +21,25 @@ use std::time::Duration;
 
 const TICK: Duration = Duration::from_millis(20);
 
-/// A leader proposes a write once in so many ticks.
+/// The client writes to each leader once in so many ticks.
 const WRITE_TICKS: u64 = 16;
 
 /// How many ticks an election may take without faults.
 const ELECTION_TICKS_MAX: u32 = 500;
 
-/// What stands between the nodes of the newest cluster and all others.
+/// What stands between the nodes of the [production](Site::production) cluster and all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Firewall {
     None,
-    OnlyOldMayDial,
-    OnlyNewMayDial,
+    OnlyOthersMayDial,
+    OnlyProductionMayDial,
     Closed,
 }
 
 /// A cluster that has acknowledged a write.
 #[derive(Debug)]
 pub(super) struct Writer {
-    pub(super) generation: u32,
+    pub(super) purpose: Purpose,
     /// The addresses of its voters.
     pub(super) addresses: Vec<String>,
 }
@@ -45,18 +48,29 @@ pub(super) struct Site<'a> {
     pub(super) machines: Vec<Machine>,
     pub(super) now: Instant,
     pub(super) ticks: u64,
-    /// The [generation](Directory::generation) of the newest cluster.
-    pub(super) generation: u32,
+    /// The [number](Purpose::number) of the cluster that the operator wants clients to use.
+    pub(super) production: u32,
     pub(super) firewall: Firewall,
-    /// The clusters that have acknowledged writes since this was cleared, by their incarnation.
+    /// Every cluster that has formed, by its incarnation.
+    pub(super) clusters: BTreeMap<Incarnation, Purpose>,
+    /// The clusters that have acknowledged writes since this was cleared.
     pub(super) writers: BTreeMap<Incarnation, Writer>,
+    /// The keys of all acknowledged writes.
+    pub(super) acknowledged: Vec<Bytes>,
+    /// The highest revision of those.
+    pub(super) last_revision: Revision,
+    /// Whether all initial members have been without data since the last empty cluster has formed.
+    pub(super) may_create: bool,
+    /// Whether a majority has been made to forget committed writes.
+    pub(super) has_lost_writes: bool,
     pub(super) sometimes: &'a mut Sometimes,
+    pub(super) random: Random,
     trace: &'a mut dyn FnMut(fmt::Arguments<'_>),
-    random: Random,
     /// Each link in both directions.
     links: BTreeSet<(usize, usize)>,
     /// The messages of the last tick, each with the machine that has sent it.
     in_flight: Vec<(usize, Envelope)>,
+    last_ticket: Ticket,
 }
 
 impl<'a> Site<'a> {
@@ -70,14 +84,20 @@ impl<'a> Site<'a> {
             machines: (0..machines).map(|_| Machine::default()).collect(),
             now: Instant(0),
             ticks: 0,
-            generation: 0,
+            production: 0,
             firewall: Firewall::None,
+            clusters: BTreeMap::new(),
             writers: BTreeMap::new(),
+            acknowledged: Vec::new(),
+            last_revision: Revision(0),
+            may_create: true,
+            has_lost_writes: false,
             sometimes,
-            trace,
             random,
+            trace,
             links: BTreeSet::new(),
             in_flight: Vec::new(),
+            last_ticket: Ticket(0),
         }
     }
 
@@ -85,25 +105,8 @@ impl<'a> Site<'a> {
         Incarnation(self.random.between(1, 1 << 60))
     }
 
-    fn record(&mut self, index: usize, event: fmt::Arguments<'_>) {
+    pub(super) fn record(&mut self, index: usize, event: fmt::Arguments<'_>) {
         (self.trace)(format_args!("{}  {} {event}", self.now, address(index)));
-    }
-
-    /// Gives a machine a new data directory, and starts its node.
-    pub(super) fn install(&mut self, index: usize, directory: Directory) {
-        self.crash(index);
-        let Directory { cluster, node, succession, .. } = &directory;
-        self.record(index, format_args!("becomes node {node} of {cluster}, with {succession:?}"));
-        self.machines[index].directory = Some(directory);
-        self.machines[index].is_used = true;
-        self.start(index);
-    }
-
-    pub(super) fn start(&mut self, index: usize) {
-        self.machines[index].start(index, self.now, self.random.below(u64::MAX));
-        if self.machines[index].is_running() {
-            self.record(index, format_args!("starts"));
-        }
     }
 
     pub(super) fn crash(&mut self, index: usize) {
@@ -115,45 +118,57 @@ impl<'a> Site<'a> {
     }
 
     /// Asks a leader for a membership change. Nothing happens if it refuses.
-    pub(super) fn change(&mut self, leader: usize, change: &Change) {
+    pub(super) fn change(&mut self, leader: usize, change: Change) {
+        self.record(leader, format_args!("is asked for {change:?}"));
+        self.request(leader, |_| Request::Change { change, dry_run: false });
+    }
+
+    fn request(&mut self, index: usize, request: impl FnOnce(Ticket) -> Request) {
+        self.last_ticket = self.last_ticket.next();
+        let (ticket, flow, caller) = (self.last_ticket, Default::default(), Caller::Node);
+        self.step(index, Input::Client { ticket, flow, caller, request: request(ticket) });
+    }
+
+    pub(super) fn step(&mut self, index: usize, input: Input) {
         let now = self.now;
-        let result = self.process_of(leader).raft.change(now, change).map(drop);
-        self.record(leader, format_args!("is asked for {change:?}: {result:?}"));
+        self.process_of(index).replica.step(now, input);
     }
 
     pub(super) fn directory_of(&self, index: usize) -> &Directory {
-        self.machines[index].directory.as_ref().expect("the machine has a node")
+        self.machines[index].directory.as_ref().expect("the machine has a directory")
+    }
+
+    pub(super) fn replica_of(&self, index: usize) -> &Replica {
+        &self.machines[index].process.as_ref().expect("the node runs").replica
     }
 
     pub(super) fn configuration_of(&self, index: usize) -> &Configuration {
-        self.machines[index].process.as_ref().expect("the node runs").raft.configuration()
+        self.replica_of(index).raft().configuration()
     }
 
-    fn process_of(&mut self, index: usize) -> &mut Process {
+    pub(super) fn process_of(&mut self, index: usize) -> &mut Process {
         self.machines[index].process.as_mut().expect("the node runs")
     }
 
-    fn is_newest(&self, index: usize) -> bool {
-        self.machines[index].is_running() && self.directory_of(index).generation == self.generation
+    /// Whether the machine has a directory of the production cluster.
+    fn belongs_to_production(&self, index: usize) -> bool {
+        let directory = self.machines[index].directory.as_ref();
+        directory.is_some_and(|own| own.purpose.number == self.production)
     }
 
-    /// Whether a node of the newest cluster runs at `address`.
-    pub(super) fn is_newest_at(&self, address: &str) -> bool {
-        self.is_newest(index_of(address))
+    /// Whether a node of the production cluster runs on the machine.
+    pub(super) fn runs_production(&self, index: usize) -> bool {
+        self.machines[index].is_running() && self.belongs_to_production(index)
     }
 
-    /// Runs until the newest cluster acknowledges a write, and returns its leader's machine.
+    /// Runs until the production cluster acknowledges a write, and returns its leader's machine.
     pub(super) fn wait_for_leader(&mut self) -> Result<usize, CheckFailure> {
         for _ in 0..ELECTION_TICKS_MAX {
-            // A drill has the last machine, and a leader of its own.
-            let candidates = 0..self.machines.len() - 1;
-            let acknowledging = self.tick()?;
-            let mut leaders = candidates.filter(|index| acknowledging.contains(index));
-            if let Some(leader) = leaders.find(|index| self.is_newest(*index)) {
+            if let Some(leader) = self.tick()?.into_iter().find(|it| self.runs_production(*it)) {
                 return Ok(leader);
             }
         }
-        let facts = "the newest cluster acknowledges no writes".to_owned();
+        let facts = "the cluster that the operator wants acknowledges no writes".to_owned();
         Err(CheckFailure { property: Property::OneCluster, facts })
     }
 
@@ -174,29 +189,28 @@ impl<'a> Site<'a> {
             links.filter(|(a, b)| self.may_dial(*a, *b) || self.may_dial(*b, *a)).collect();
         for (from, envelope) in std::mem::take(&mut self.in_flight) {
             let mut linked = self.links.range((from, 0)..(from + 1, 0)).map(|(_, to)| *to);
-            let recipient = linked.find(|to| self.directory_of(*to).node == envelope.to);
-            let now = self.now;
-            if let Some(to) = recipient {
-                self.process_of(to).raft.step(now, Input::Message(envelope));
+            if let Some(to) = linked.find(|to| self.replica_of(*to).raft().id() == envelope.to) {
+                self.step(to, Input::Peer(envelope));
             }
         }
         let mut acknowledging = Vec::new();
         for index in 0..self.machines.len() {
             if self.machines[index].is_running() {
                 self.dial_members(index);
-                acknowledging.extend(self.run_raft(index).then_some(index));
+                acknowledging.extend(self.run_replica(index)?.then_some(index));
                 self.run_fence(index)?;
             }
         }
         Ok(acknowledging)
     }
 
-    fn may_dial(&self, from: usize, to: usize) -> bool {
-        let are_running = self.machines[from].is_running() && self.machines[to].is_running();
-        are_running
-            && match (self.is_newest(from), self.is_newest(to)) {
-                (true, false) => matches!(self.firewall, Firewall::None | Firewall::OnlyNewMayDial),
-                (false, true) => matches!(self.firewall, Firewall::None | Firewall::OnlyOldMayDial),
+    /// Whether a node runs on `to`, and the machine `from` can connect to it.
+    pub(super) fn may_dial(&self, from: usize, to: usize) -> bool {
+        let is_open_to = |side| [Firewall::None, side].contains(&self.firewall);
+        self.machines[to].is_running()
+            && match (self.belongs_to_production(from), self.belongs_to_production(to)) {
+                (true, false) => is_open_to(Firewall::OnlyProductionMayDial),
+                (false, true) => is_open_to(Firewall::OnlyOthersMayDial),
                 _ => from != to,
             }
     }
@@ -208,118 +222,96 @@ impl<'a> Site<'a> {
             if self.links.contains(&(from, to)) || !self.may_dial(from, to) {
                 continue;
             }
-            let is_mismatch = self.directory_of(from).cluster != self.directory_of(to).cluster;
-            let is_linked = !is_mismatch
-                && self.directory_of(to).node == node
+            let cluster = self.directory_of(from).markers.cluster;
+            if cluster != self.directory_of(to).markers.cluster {
+                self.process_of(from).fence.on_mismatch(&address(to));
+                self.process_of(to).fence.on_mismatch(&address(from));
+                self.process_of(to).dialed_by = Some(cluster);
+            } else if self.replica_of(to).raft().id() == node
                 && !self.has_link_to_namesake(from, to)
-                && !self.has_link_to_namesake(to, from);
-            for (own, other) in [(from, to), (to, from)] {
-                if is_mismatch {
-                    self.process_of(own).fence.on_mismatch(&address(other));
-                } else if is_linked {
-                    self.process_of(own).fence.on_linked(&address(other));
-                    self.links.insert((own, other));
-                }
+                && !self.has_link_to_namesake(to, from)
+            {
+                self.link(from, to);
+                self.link(to, from);
             }
         }
+    }
+
+    fn link(&mut self, own: usize, other: usize) {
+        let peer = self.replica_of(other).raft().id();
+        self.links.insert((own, other));
+        self.process_of(own).fence.on_linked(&address(other));
+        self.step(own, Input::SupportedVersion(peer, CLUSTER_VERSION_MAX));
+        self.step(own, Input::PeerLinked(peer));
     }
 
     /// Whether machine `own` has a link to a node with the same ID as that on `other`. Real links
-    /// refuse a second process while the first one responds (seed 133306338).
+    /// refuse a second process while the first one responds.
     fn has_link_to_namesake(&self, own: usize, other: usize) -> bool {
-        let node = self.directory_of(other).node;
+        let node = self.replica_of(other).raft().id();
         let mut linked = self.links.range((own, 0)..(own + 1, 0));
-        linked.any(|(_, peer)| self.directory_of(*peer).node == node)
+        linked.any(|(_, peer)| self.replica_of(*peer).raft().id() == node)
     }
 
     /// Returns whether the node has acknowledged a write.
-    fn run_raft(&mut self, index: usize) -> bool {
-        let now = self.now;
-        let is_write_due = self.ticks.is_multiple_of(WRITE_TICKS);
-        let Process { raft, proposed, .. } = self.process_of(index);
-        if now >= raft.deadline() {
-            raft.step(now, Input::Wake);
+    fn run_replica(&mut self, index: usize) -> Result<bool, CheckFailure> {
+        let is_leader = self.replica_of(index).raft().role_name() == RoleName::Leader;
+        if is_leader && self.ticks.is_multiple_of(WRITE_TICKS) {
+            self.request(index, |ticket| {
+                Write::set(key_of(ticket), "v".into(), Condition::Any).into()
+            });
         }
-        if raft.role_name() != RoleName::Leader {
-            *proposed = None;
-        } else if is_write_due && proposed.is_none() {
-            *proposed = raft.propose(now, b"write".to_vec()).ok();
+        let effects = self.machines[index].settle(self.now);
+        self.in_flight.extend(effects.send.into_iter().map(|envelope| (index, envelope)));
+        for event in &effects.events {
+            let is_stop = matches!(event, Event::HoldsLostWrites { .. } | Event::Diverged { .. });
+            if is_stop || matches!(event, Event::BecameLeader { .. } | Event::Confirmed) {
+                self.record(index, format_args!("{event}"));
+            }
+            let is_justified = self.has_lost_writes && !matches!(event, Event::Diverged { .. });
+            ensure(!is_stop || is_justified, Property::StatedIntent, || {
+                format!("no write was lost, but the node at {} {event}", address(index))
+            })?;
         }
-        let messages = self.machines[index].settle(now);
-        self.in_flight.extend(messages.into_iter().map(|envelope| (index, envelope)));
-
-        let generation = self.directory_of(index).generation;
-        let Process { raft, proposed, .. } = self.process_of(index);
-        let configuration = raft.configuration();
-        let incarnation = configuration.cluster_incarnation;
-        let is_committed = proposed.take_if(|entry| entry.index <= raft.commit_index()).is_some();
-        if !is_committed || incarnation == Incarnation::UNKNOWN {
-            return false;
+        self.note_cluster(index)?;
+        let mut has_acknowledged = false;
+        for (ticket, response) in effects.reply {
+            if let Ok(Reply::Txn(result)) = response {
+                self.acknowledged.push(key_of(ticket));
+                self.last_revision = self.last_revision.max(result.revision);
+                has_acknowledged = true;
+            }
         }
-        let voters =
-            configuration.all_voters().map(|id| configuration.members[&id].address.clone());
-        let writer = Writer { generation, addresses: voters.collect() };
-        self.writers.insert(incarnation, writer);
-        true
+        if has_acknowledged {
+            let configuration = self.configuration_of(index);
+            let voters = configuration.all_voters();
+            let addresses = voters.map(|id| configuration.members[&id].address.clone()).collect();
+            let writer = Writer { purpose: self.directory_of(index).purpose, addresses };
+            self.writers.insert(configuration.cluster_incarnation, writer);
+        }
+        Ok(has_acknowledged)
     }
 
-    fn run_fence(&mut self, caller: usize) -> Check {
-        let now = self.now;
-        let process = self.process_of(caller);
-        if process.raft.inspect().is_superseded() {
-            return self.stop(caller, "is superseded");
-        } else if now < process.next_round || process.fence.is_idle() {
+    /// Notes which cluster a node belongs to, and checks the origin of one that has just formed.
+    fn note_cluster(&mut self, index: usize) -> Check {
+        let cluster = self.process_of(index).cluster();
+        if cluster == Incarnation::UNKNOWN {
             return Ok(());
         }
-        process.next_round = now + ROUND_INTERVAL;
-        let (fence, standing) = process.fence();
-        for callee in fence.begin_round(standing).iter().map(|address| index_of(address)) {
-            if self.may_dial(caller, callee) {
-                let call = self.announcement_of(caller);
-                let response = self.announcement_of(callee);
-                self.receive(callee, &call, None)?;
-                self.receive(caller, &response, Some(&response.address))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn announcement_of(&mut self, index: usize) -> Announcement {
-        let (fence, standing) = self.process_of(index).fence();
-        fence.announcement(standing)
-    }
-
-    fn receive(&mut self, index: usize, other: &Announcement, dialed: Option<&str>) -> Check {
-        let (fence, standing) = self.process_of(index).fence();
-        let verdict = fence.receive(standing, other, dialed);
         let directory = self.machines[index].directory.as_mut().expect("the node runs");
-        match verdict {
-            Verdict::Continue => Ok(()),
-            Verdict::Remember(succession) => {
-                self.sometimes.hit_if(directory.succession.is_none(), Point::SuccessionLearned);
-                directory.succession = Some(succession);
-                Ok(())
-            }
-            Verdict::Stop => {
-                let point = match (&directory.succession, directory.is_bootstrapped()) {
-                    (Some(_), _) => Point::RestoredMemberFenced,
-                    (None, true) => Point::InitialMemberFenced,
-                    (None, false) => Point::LaterMemberFenced,
-                };
-                self.sometimes.hit(point);
-                self.stop(index, &format!("is replaced by the cluster of {}", other.address))
-            }
-        }
+        let is_created = !self.clusters.contains_key(&cluster) && directory.purpose.number == 0;
+        directory.purpose = *self.clusters.entry(cluster).or_insert(directory.purpose);
+        let is_allowed = !is_created || std::mem::take(&mut self.may_create);
+        ensure(is_allowed, Property::StatedIntent, || {
+            format!(
+                "{} has created an empty cluster, but an initial member has data",
+                address(index)
+            )
+        })
     }
+}
 
-    /// Stops a node for good, which must not be one of the newest cluster.
-    fn stop(&mut self, index: usize, reason: &str) -> Check {
-        self.record(index, format_args!("{reason}"));
-        ensure(!self.is_newest(index), Property::OneCluster, || {
-            format!("{} belongs to the newest cluster, but {reason}", address(index))
-        })?;
-        self.crash(index);
-        self.machines[index].directory.as_mut().expect("the node has run").is_marked = true;
-        Ok(())
-    }
+/// The key that the write with this ticket puts.
+fn key_of(ticket: Ticket) -> Bytes {
+    Bytes::from(ticket.0.to_string())
 }

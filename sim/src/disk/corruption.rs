@@ -1,9 +1,8 @@
 //! Injects corruption into a simulated disk: flipped bits, zeroed or stale sectors, and truncated
 //! or missing files.
 //!
-//! Corruption of the last log record looks like a torn write, unless a later record proves that it
-//! had been synced (docs/guarantees.md, "The last write before a crash"). Corruption that would
-//! destroy all such witnesses is undetectable, and so is never injected.
+//! Corruption of the last log record can look like a torn write, unless a later record proves that
+//! it had been synced (see docs/guarantees.md). Corruption that is undetectable is never injected.
 
 use crate::disk::files::{Files, SnapshotFile};
 use crate::disk::pages::Pages;
@@ -64,6 +63,18 @@ impl Disk {
         };
         self.is_corrupt |= changed;
         changed
+    }
+
+    /// A copy of a stopped node's disk with a flipped bit in the last record, if a start can tell
+    /// that from a torn write.
+    pub(crate) fn with_corrupt_last_record(&self, seed: u32) -> Option<Self> {
+        let tail = self.read().ok()?.replayed.tail;
+        let Record { segment, bytes, .. } = self.synced.records(&tail).pop()?;
+        let random = &mut Random::new(seed.into(), Purpose::Disk);
+        let flipped = with_flipped_bit(&self.synced.segments[&segment].read(), bytes, random);
+        let mut disk = Self { is_corrupt: true, interrupted: Vec::new(), ..self.clone() };
+        disk.synced.segments.insert(segment, Pages::of(&flipped));
+        disk.read().ok()?.is_last_record_corrupt().then_some(disk)
     }
 
     fn target(&self, found: &Found, random: &mut Random) -> Option<Target> {

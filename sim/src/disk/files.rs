@@ -82,6 +82,8 @@ pub(super) struct Identity {
     pub(super) starts: u64,
     /// Whether this incarnation was created with the list of initial members.
     pub(super) is_initial_member: bool,
+    /// Whether the directory may lack something that its node has promised.
+    pub(super) is_unconfirmed: bool,
     pub(super) is_corrupt: bool,
 }
 

@@ -58,6 +58,7 @@ impl<'a> Driver<'a> {
         let config = Config {
             bootstrap_delay: None,
             is_restored: false,
+            is_unconfirmed: false,
             id: NODE,
             incarnation,
             initial_members: vec![Member { id: NODE, address: "node:1".to_owned(), incarnation }],

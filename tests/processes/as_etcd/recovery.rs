@@ -178,11 +178,12 @@ fn forced_cluster_stops_the_old_members_and_is_forced_only_once() {
 
     // One old member returns with its data, and one was wiped.
     fs::remove_dir_all(members.cluster.data_dir(1)).unwrap();
-    for number in [1, 3] {
-        members.start(number, &[1, 2, 3], "new");
-        let (code, _, errors) = members.cluster.wait_for_exit(number);
-        assert!(code == 9 && errors.concat().contains("was replaced by"), "{errors:?}");
-    }
+    members.start(3, &[1, 2, 3], "new");
+    let (code, _, errors) = members.cluster.wait_for_exit(3);
+    assert!(code == 9 && errors.concat().contains("was replaced by"), "{errors:?}");
+    members.start(1, &[1, 2, 3], "new");
+    members.cluster.diagnostics(1).wait_for("the wait", |it| it.contains("waiting until"));
+    members.cluster.kill(1);
     // The empty one may still join.
     members.call(2, "add", &json!({ "peerURLs": [members.peer_url(1)] })).unwrap();
     members.start(1, &[1, 2], "existing");

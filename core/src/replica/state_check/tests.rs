@@ -26,7 +26,7 @@ struct Cluster {
     /// The nodes whose jobs wait, and those jobs.
     slow: Vec<usize>,
     waiting_jobs: Vec<(usize, Job)>,
-    /// The latest snapshot that each node has spooled or received, and what it has stored to recall.
+    /// The latest snapshot that each node has spooled or received, and what it recalls.
     files: BTreeMap<usize, Vec<u8>>,
     recalls: BTreeMap<usize, Recall>,
 }

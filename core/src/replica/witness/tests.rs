@@ -97,7 +97,7 @@ fn list_keeps_the_latest_leaderships_and_is_stored_only_after_a_change() {
 #[test]
 fn testimony_with_too_many_leaderships_is_rejected() {
     for (count, is_valid) in [(LEADERSHIPS_MAX as u64, true), (LEADERSHIPS_MAX as u64 + 1, false)] {
-        let bytes = postcard::to_allocvec(&committed(&Vec::from_iter(1..=count), 0)).unwrap();
+        let bytes = postcard::to_vec(&committed(&Vec::from_iter(1..=count), 0)).unwrap();
         assert_eq!(postcard::from_bytes::<Testimony>(&bytes).is_ok(), is_valid);
     }
 }

@@ -181,7 +181,7 @@ fn snapshot_restores_permissions_and_debug_hides_secrets() {
     apply(&mut store, &user("ann"), Some(1), set("a", Condition::Any)).unwrap();
     let mut builder = Builder::new(store.header(), Default::default()).unwrap();
     for part in store.parts_after(&Cursor::Start).filter_map(|(_, part)| part) {
-        assert!(builder.push_encoded(&postcard::to_allocvec(&Stored(part)).unwrap()));
+        assert!(builder.push_encoded(&postcard::to_vec(&Stored(part)).unwrap()));
     }
     let mut restored = builder.finish();
     assert_eq!(restored, store);

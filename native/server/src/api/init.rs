@@ -1,13 +1,15 @@
 //! The node's half of `raft-cli init`.
 
+use crate::api::Api;
 use crate::api::auth::Remote;
 use crate::settings::Settings;
 use crate::storage::startup::permission::{self, restore_first, salvage_first};
+use crate::transport::announce::exchange;
 use crate::transport::probe::PROBE_TIMEOUT;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use raft_kv_core::api::ROOT;
 use raft_kv_core::error::Error;
-use raft_kv_core::id::Index;
+use raft_kv_core::id::{Index, NodeId};
 use tokio::task::spawn_blocking;
 use tracing::info;
 
@@ -47,7 +49,8 @@ pub(super) fn check_archive(settings: &Settings, ignores_archive: bool) -> Resul
 /// A clause that says why not. A majority of the initial members must respond, and none may have
 /// data. With `--no-bootstrap` all must respond, because `init` is then routine, and the client may
 /// have left out by mistake the one that has the cluster's data.
-pub(super) async fn permit(settings: &Settings) -> Result<(), String> {
+pub(super) async fn permit(api: &Api, is_empty_wanted: bool) -> Result<(), String> {
+    let settings = &api.settings;
     if !settings.awaits_init {
         return Ok(());
     }
@@ -68,10 +71,22 @@ pub(super) async fn permit(settings: &Settings) -> Result<(), String> {
     if silent.len() > tolerated {
         return Err(silent.join(" and "));
     }
+    // The client asks all nodes at once, so the refusal of another would come too late for this one.
+    if !is_empty_wanted && let Some(id) = member_with_quarantined_data(api).await {
+        return Err(format!("node {id} has corrupt-* files"));
+    }
     // The node may restart as soon as the marker exists, which ends this task.
     info!(target: "audit", user = ?ROOT, "audit: permit a bootstrap");
     match spawn_blocking(move || permission::create(&dir, true)).await {
         Ok(Err(error)) => Err(error.message),
         _ => Ok(()),
     }
+}
+
+async fn member_with_quarantined_data(api: &Api) -> Option<NodeId> {
+    let own = api.transport.fencing.announcement(&api.inbox.position().await?);
+    let members = api.settings.startup_members.iter();
+    let calls = members.map(|(_, address)| exchange(address, &api.settings.tls, &own));
+    let mut others = join_all(calls).await.into_iter().flatten().map(|it| it.announcement);
+    others.find(|other| other.has_quarantined_data).map(|other| other.node)
 }

@@ -533,7 +533,7 @@ impl<'a> Connection<'a> {
                 init::authorize(self.remote, "init")
                     .and_then(|()| init::check_archive(&self.api.settings, ignores_archive))
                     .map_err(ConnectionError::Protocol)?;
-                let permitted = init::permit(&self.api.settings).await;
+                let permitted = init::permit(self.api, ignores_archive).await;
                 return self.feed(socket, &Frame::BootstrapPermitted(permitted)).await;
             }
             Frame::Backup => {

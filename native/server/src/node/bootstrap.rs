@@ -128,7 +128,7 @@ pub(super) async fn bootstrap(
         }
     };
     check_join(&options, connect, &start.inspected).await?;
-    let is_fellow = |answer: &Answer| matches!(answer, Answer::Announced { announcement, .. } if announcement.has_data);
+    let is_fellow = |answer: &Answer| answer.announcement().is_some_and(|other| other.has_data);
     if let (Content::Empty, true, Some(wal_dir), false) = (
         &start.inspected.content,
         start.flags.is_initial_member() && start.flags.bootstrap != Bootstrap::Forbidden,

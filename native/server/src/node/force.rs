@@ -20,7 +20,7 @@ use crate::storage::transfer::{export, import, replace};
 use futures_util::future::join_all;
 use raft_kv_backup::{Checksum, numbered_members};
 use raft_kv_client::ConnectOptions;
-use raft_kv_core::fencing::Intent;
+use raft_kv_core::announcement::Intent;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::Configuration;
 use raft_kv_core::replica::storage::LOG_BYTES;

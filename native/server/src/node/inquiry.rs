@@ -8,8 +8,8 @@ use crate::transport::announce::exchange;
 use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
-use raft_kv_core::fencing::Announcement;
-use raft_kv_core::id::{Incarnation, StartId};
+use raft_kv_core::announcement::Announcement;
+use raft_kv_core::id::StartId;
 use raft_kv_core::startup::Answer;
 use raft_kv_core::wire::{Hello, VERSION};
 use std::collections::BTreeSet;
@@ -28,10 +28,7 @@ pub(super) async fn ask(
     let peer = Some(introduction(identity, start, &options.address, options.cluster_version_max));
     let hello = Hello { version: VERSION, cluster: Some(identity.cluster), peer };
     let mut addresses = BTreeSet::from_iter(known.addresses.iter().chain(options.join_addresses()));
-    // A replacement does not begin while its source has a leader.
-    let succession = own.succession.iter().filter(|_| own.incarnation == Incarnation::UNKNOWN);
-    let replacing = succession.filter(|succession| succession.replaces(succession.source));
-    addresses.extend(replacing.flat_map(|succession| &succession.source_addresses));
+    addresses.extend(own.awaited_sources());
     addresses.remove(&options.address);
     let exchanges = addresses.into_iter().map(async |address| {
         let response = timeout(PROBE_TIMEOUT, exchange(address, tls, own)).await.ok()??;

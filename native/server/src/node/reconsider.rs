@@ -28,13 +28,9 @@ pub(super) async fn run(api: &Api, started: &Decision) -> Exit {
         let Some(position) = inbox.position().await else { continue };
         let mut answers = transport.fencing.answers();
         // Another node has restored the same backup, so the client was about to commit this order.
-        let is_ordered = |answer: &Answer| match answer {
-            Answer::Announced { announcement: other, .. } if other.has_data => {
-                restore_orders.commit(other.cluster)
-            }
-            _ => false,
-        };
-        if answers.iter().any(is_ordered) {
+        let mut with_data =
+            answers.iter().filter_map(Answer::announcement).filter(|it| it.has_data);
+        if with_data.any(|other| restore_orders.commit(other.cluster)) {
             return pending().await;
         }
         let dialer = Some(*dialed_by.borrow()).filter(|cluster| *cluster != ClusterId::default());
@@ -44,13 +40,11 @@ pub(super) async fn run(api: &Api, started: &Decision) -> Exit {
         }
         decision = transport.fencing.decide(&position, &answers);
         let must_restart = match &decision {
-            Decision::Create => *started != Decision::Create,
-            Decision::Join(cluster) => *cluster != settings.identity.cluster,
             Decision::Stop(refusal) if settings.runs_as_etcd && refusal::is_temporary(refusal) => {
                 true
             }
             Decision::Stop(refusal) => return Exit::Refused(Box::new(refusal.clone())),
-            Decision::Resume { .. } | Decision::Wait(_) => false,
+            _ => decision.needs_restart(started, settings.identity.cluster),
         };
         if must_restart {
             return Exit::Decided(Box::new(options.clone()), answers);

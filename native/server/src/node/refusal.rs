@@ -3,8 +3,8 @@
 use crate::error::NodeError;
 use crate::options::NodeOptions;
 use crate::storage::startup::halt;
+use raft_kv_core::announcement::Announcement;
 use raft_kv_core::error::Error;
-use raft_kv_core::fencing::Announcement;
 use raft_kv_core::startup::{Awaited, Refusal};
 
 /// Leaves a marker if `refusal` calls for one, and returns the error to exit with. The data

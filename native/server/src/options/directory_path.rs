@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn unusual_characters_inside_a_name_are_accepted() {
-        for path in ["/home/o'brien/my data", "/users'/data", "../data~", "a$b/", "données", "."] {
+        for path in ["/srv/o'brien/my data", "/users'/data", "../data~", "a$b/", "données", "."] {
             check_path("--data-dir", Path::new(path)).unwrap();
         }
     }

@@ -12,7 +12,6 @@ pub(crate) mod labels;
 pub(crate) mod markers;
 pub(crate) mod permission;
 pub(crate) mod quarantine;
-pub(crate) mod recollection;
 pub(crate) mod recovery;
 pub(crate) mod succession;
 pub(crate) mod wal_dir;

@@ -10,7 +10,8 @@ use crate::transport::dial::open_at;
 use crate::view::Position;
 use futures_util::SinkExt as _;
 use futures_util::future::join_all;
-use raft_kv_core::fencing::{Announcement, Fence, ForeignNode, Succession};
+use raft_kv_core::announcement::{Announcement, ForeignNode, Succession};
+use raft_kv_core::fencing::Fence;
 use raft_kv_core::startup::{Answer, Decision};
 use raft_kv_core::wire::Frame;
 use raft_kv_net::tls::RemoteCertificate;
@@ -125,8 +126,7 @@ impl Fencing {
 
     /// Whether an authenticated peer has lately announced exactly this.
     fn has_heard(&self, other: &Announcement) -> bool {
-        let is_same = |answer: &Answer| matches!(answer, Answer::Announced { announcement, .. } if **announcement == *other);
-        self.answers().iter().any(is_same)
+        self.answers().iter().any(|answer| answer.announcement() == Some(other))
     }
 }
 

@@ -6,7 +6,7 @@
 use crate::settings::Tls;
 use crate::transport::announce::exchange;
 use futures_util::future::join_all;
-use raft_kv_core::fencing::{Announcement, Succession};
+use raft_kv_core::announcement::{Announcement, Succession};
 use raft_kv_core::id::Incarnation;
 use raft_kv_net::certificates::TlsOptions;
 use raft_kv_net::tls::{Audience, NodeTls, Policy, TlsError};

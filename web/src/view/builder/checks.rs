@@ -127,6 +127,7 @@ const GROUPS: [(&str, &[Property]); 7] = [
             Property::Recovery,
             Property::NoLoss,
             Property::OneCluster,
+            Property::StatedIntent,
         ],
     ),
     (
@@ -263,7 +264,10 @@ fn description(property: Property) -> &'static str {
         Property::Access => "Users can do exactly what their permissions allow.",
         Property::Lock => "A lock has one holder, however its calls are canceled or retried.",
         Property::ValueFiles => "Files keep every live value, and give up the dead ones.",
-        Property::OneCluster => "After a restore, the members of the old cluster stop.",
+        Property::OneCluster => "The members of a cluster stop when they meet its replacement.",
+        Property::StatedIntent => {
+            "Nothing else stops a cluster, or puts an empty one in its place."
+        }
         Property::Undo => "A node keeps every compacted change, or says how far back it reaches.",
         Property::Availability => "While a majority is healthy, one sick node blocks no client.",
     }

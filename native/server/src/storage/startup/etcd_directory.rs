@@ -16,7 +16,7 @@ use crate::storage::system::limits::measure_disks;
 use crate::storage::system::old_copies::ETCD_FOLDER as KEPT;
 use crate::storage::transfer::import;
 use raft_kv_backup::{Backup, EtcdDirectory, EtcdMember, Progress, file, numbered_members};
-use raft_kv_core::fencing::Intent;
+use raft_kv_core::announcement::Intent;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::replica::storage::LOG_BYTES;
 use raft_kv_core::store::restore::Bump;

@@ -8,7 +8,7 @@ use crate::storage::files::datadir::{DataDir, io_error};
 use crate::storage::startup::markers::Marker;
 use crate::storage::transfer::export;
 use raft_kv_backup::Progress;
-use raft_kv_core::fencing::{Announcement, LastWrite};
+use raft_kv_core::announcement::{Announcement, LastWrite};
 use raft_kv_core::id::ClusterId;
 use raft_kv_core::startup::Halt;
 use raft_kv_net::clock::format_time;

@@ -34,7 +34,7 @@ pub(crate) enum Marker {
     LostWrites,
     /// Where the directory was at the last start; see [`super::confirmation`].
     Place,
-    /// See [`super::recollection`].
+    /// See [`Recollection`](crate::view::Recollection).
     Recollection,
     /// The node has [stopped](super::halt), because its cluster was replaced.
     Replaced,

@@ -1,8 +1,8 @@
 //! The file in which a member of a restored cluster keeps its [`Succession`].
 
 use crate::storage::startup::markers::Marker;
+use raft_kv_core::announcement::{Intent, Succession};
 use raft_kv_core::archive::Lineage;
-use raft_kv_core::fencing::{Intent, Succession};
 use raft_kv_core::id::ClusterId;
 use serde::{Deserialize, Serialize};
 use std::io;

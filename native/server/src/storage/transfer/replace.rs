@@ -18,7 +18,7 @@ use crate::storage::startup::{markers, quarantine, succession, wal_dir};
 use crate::storage::system::old_copies::RESTORE_PREFIX;
 use crate::storage::transfer::{export, import};
 use raft_kv_backup::{Backup, NewCluster, NewerWrites, Progress};
-use raft_kv_core::fencing::Succession;
+use raft_kv_core::announcement::Succession;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
 use raft_kv_net::clock::wall_time;
 use std::path::{Path, PathBuf};
@@ -115,7 +115,10 @@ pub fn compare(path: &Path, source: &Backup, progress: &Progress) -> Comparison 
         judge(etcd_directory::read(path, progress).as_ref());
         return comparison;
     }
-    let is_unstarted = |content: &Content| matches!(content, Content::Intact(recovered) if recovered.identity.starts == 0);
+    let is_unstarted = |content: &Content| match content {
+        Content::Intact(recovered) => recovered.identity.starts == 0,
+        _ => false,
+    };
     // Whatever a restore has put there is still in its source.
     let has_nothing_new = recovery::inspect(path).is_ok_and(|inspected| {
         inspected.has_no_log() || (import::is_restored(path) && is_unstarted(&inspected.content))

@@ -1,12 +1,10 @@
 //! What a node remembers of its peers and its leaders, so that it recognizes an old copy of their
 //! data after its own restart.
 
-use crate::storage::startup::markers::Marker;
 use raft_kv_core::id::{Incarnation, NodeId, Process};
 use raft_kv_core::replica::Recall;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::Path;
 
 /// Maximum number of peers that are remembered. It exceeds the size of any cluster.
 const PEERS_MAX: usize = 64;
@@ -23,9 +21,8 @@ pub(crate) struct Recollection {
 }
 
 impl Recollection {
-    /// What `incarnation` has stored in the data directory `dir`.
-    pub(crate) fn read(dir: &Path, incarnation: Incarnation) -> Self {
-        let stored: Option<Self> = Marker::Recollection.of(dir).read_json();
+    /// What `incarnation` recalls, if its directory has `stored` this.
+    pub(crate) fn of(incarnation: Incarnation, stored: Option<Self>) -> Self {
         let own = stored.filter(|stored| stored.incarnation == incarnation);
         own.unwrap_or_else(|| Self { incarnation, ..Self::default() })
     }

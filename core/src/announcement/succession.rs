@@ -45,6 +45,11 @@ impl Succession {
         self.intent == Intent::Replacement && self.is_from(cluster)
     }
 
+    /// Where the members of the cluster that this one replaces have run.
+    pub fn replaced_addresses(&self) -> &[String] {
+        if self.replaces(self.source) { &self.source_addresses } else { &[] }
+    }
+
     /// Whether the data came from the cluster with this incarnation.
     pub fn is_from(&self, cluster: Incarnation) -> bool {
         cluster != Incarnation::UNKNOWN && cluster == self.source
