@@ -90,6 +90,8 @@ pub struct Raft {
     disk: Disk,
     incarnations: Incarnations,
     unconfirmed: Option<confirmation::Unconfirmed>,
+    /// Whether the node has started unconfirmed, and has been confirmed since.
+    was_confirmed: bool,
     /// When a leader of any term was last heard from. Initially the node's start time.
     leader_heard_at: Instant,
     quiet: quiet::Quiet,
@@ -213,6 +215,7 @@ impl Raft {
             disk: Disk::default(),
             incarnations: Incarnations::default(),
             unconfirmed: config.is_unconfirmed.then(Default::default),
+            was_confirmed: false,
             leader_heard_at: now,
             quiet: quiet::Quiet::default(),
             has_followed: false,

@@ -74,7 +74,7 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
         cluster.cli(["transfer", "3"]);
         status(&cluster, 3)["state_check"]["result"] == "diverged"
     });
-    cluster.diagnostics(3).wait_for("the remedy", |line| line.contains("--no-bootstrap"));
+    cluster.diagnostics(3).wait_for("the remedy", |line| line.contains("raft-kv set-aside"));
     for line in ["GET /readyz", "GET /v1/kv/key?consistency=local"] {
         let (status, _, body) = call(cluster.address(3), line, "", "");
         assert!(status == 503 && body.contains("diverged"), "{status} {body}");
@@ -91,7 +91,7 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
     cluster.kill(3);
     let refused = CommandOutput::run(&mut cluster.command(3));
     assert_eq!(refused.code, 1);
-    assert!(refused.stderr.contains("differs from the majority's; move"), "{refused:?}");
+    assert!(refused.stderr.contains("differs from the majority's; "), "{refused:?}");
 
     fs::rename(cluster.data_dir(3), cluster.dir().join("evidence")).unwrap();
     start(&mut cluster, 3, &["--no-bootstrap"]);

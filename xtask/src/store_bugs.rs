@@ -19,6 +19,12 @@ patch, such as S08; without one, all are tried.
 
 const PATCHES: &str = "tests/store-bugs";
 
+const UNUSED_IN_WORKSPACE: &str = "\
+[workspace.lints.cargo]
+unused_workspace_dependencies = \"allow\"
+unused_workspace_package_fields = \"allow\"
+";
+
 /// File contents by their path from the repository root.
 type Files = BTreeMap<PathBuf, String>;
 
@@ -70,6 +76,8 @@ fn build(patches: &Files) -> Result<PathBuf> {
     let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
     let (members, _) = members.ok_or("Cargo.toml has no list of members")?;
     *manifest = manifest.replacen(members, r#""consensus", "core", "sim""#, 1);
+    // The copy leaves out most users of the workspace's dependencies and fields.
+    *manifest = manifest.replacen("[workspace.lints.cargo]\n", UNUSED_IN_WORKSPACE, 1);
     read(Path::new("Cargo.lock"), &mut files)?;
     let copy = run::target_dir()?.join("store-bugs");
     for (path, text) in &files {

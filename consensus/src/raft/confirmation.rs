@@ -57,6 +57,7 @@ impl Raft {
 
     pub(super) fn confirm(&mut self) {
         if self.unconfirmed.take().is_some() {
+            self.was_confirmed = true;
             self.output.events.push(Event::Confirmed);
         }
     }
@@ -66,5 +67,13 @@ impl Inspection<'_> {
     /// Whether this node is still [unconfirmed](crate::Config::is_unconfirmed).
     pub fn is_unconfirmed(self) -> bool {
         self.raft.unconfirmed.is_some()
+    }
+
+    /// Whether it no longer matters that this node has started from an old copy, because it leads,
+    /// or has been confirmed and has a leader. To doubt it again would protect nothing, and could
+    /// cost the cluster the leader that raises the alarm for the lost writes.
+    pub fn is_vouched_for(self) -> bool {
+        let leader = self.raft.leader();
+        leader == Some(self.raft.id()) || (leader.is_some() && self.raft.was_confirmed)
     }
 }

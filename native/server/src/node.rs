@@ -82,8 +82,9 @@ enum Exit {
     Decided(Box<NodeOptions>, Vec<Answer>),
     /// The data directory is corrupt for this reason, so the node restarts as a new incarnation.
     Corruption(String),
-    /// A peer has seen a later start of the data directory, so the node restarts unconfirmed.
-    Stale,
+    /// A peer has seen a later start of the data directory, so the node restarts with a higher
+    /// count. It is then unconfirmed, unless it was vouched for.
+    Stale { is_vouched_for: bool },
     /// An entry in the log compares a corrupt value. The node restarts with its data, and leaves
     /// the whole log to the replica, which can get a copy from another member.
     ReplayCorruption,
@@ -183,7 +184,7 @@ async fn run_incarnation(
     previous: Option<&Exit>,
     threads: &mut Threads,
 ) -> Result<Exit, NodeError> {
-    let is_continued = matches!(previous, Some(Exit::Decided(..) | Exit::Stale));
+    let is_continued = matches!(previous, Some(Exit::Decided(..) | Exit::Stale { .. }));
     let is_greeted = is_continued || matches!(previous, Some(Exit::Corruption(_)));
     let memory = options.memory_bytes.or_else(|| memory_bytes(options.request_bytes_max));
     let memory = memory.unwrap_or(MEMORY_BYTES_DEFAULT);
@@ -319,7 +320,10 @@ async fn run_incarnation(
     let notifies_systemd = control.hooks.notifies_systemd && systemd::is_enabled();
     tokio::select! {
         () = control.stop.wait() => {}
-        () = transport.stale_directory.wait() => return Ok(Exit::Stale),
+        () = transport.stale_directory.wait() => {
+            let is_vouched_for = inbox.position().await.is_some_and(|own| own.is_vouched_for);
+            return Ok(Exit::Stale { is_vouched_for });
+        }
         reason = corruption.wait() => return Ok(Exit::Corruption(reason.clone())),
         corruption = replay_corruption.wait() => {
             warn!("{corruption}, and the log compares a value in it; starting again to repair it");

@@ -42,17 +42,27 @@ pub struct Position {
     pub(crate) has_data: bool,
     pub(crate) has_leader: bool,
     pub(crate) last_write: LastWrite,
+    /// See [`Inspection::is_vouched_for`](raft_kv_core::raft::Inspection::is_vouched_for).
+    pub(crate) is_vouched_for: bool,
 }
 
 impl Position {
     pub(crate) fn of(replica: &Replica) -> Self {
         let Standing { configuration, has_formed, has_data, has_leader, last_write } =
             replica.standing();
-        Self { configuration: configuration.clone(), has_formed, has_data, has_leader, last_write }
+        let is_vouched_for = replica.raft().inspect().is_vouched_for();
+        Self {
+            configuration: configuration.clone(),
+            has_formed,
+            has_data,
+            has_leader,
+            last_write,
+            is_vouched_for,
+        }
     }
 
     pub(crate) fn standing(&self) -> Standing<'_> {
-        let Self { ref configuration, has_formed, has_data, has_leader, last_write } = *self;
+        let Self { ref configuration, has_formed, has_data, has_leader, last_write, .. } = *self;
         Standing { configuration, has_formed, has_data, has_leader, last_write }
     }
 }

@@ -221,12 +221,16 @@ impl Sim {
         is_stale
     }
 
-    /// Restarts a running node unconfirmed after a peer reported its directory as stale.
+    /// Restarts a running node after a peer reported its directory as stale.
     pub(super) fn restart_stale_node(&mut self, node: NodeId) -> Check {
         let index = self.index_of(node);
         self.coverage.sometimes.hit(Point::StaleBackupDetectedLater);
+        let replica = self.nodes[index].replica();
+        let is_vouched_for = replica.is_some_and(|it| it.raft().inspect().is_vouched_for());
         self.crash(index)?;
-        self.nodes[index].disk.set_unconfirmed(true);
+        if !is_vouched_for {
+            self.nodes[index].disk.set_unconfirmed(true);
+        }
         self.nodes[index].disk.on_stale();
         self.start(index)
     }

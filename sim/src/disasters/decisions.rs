@@ -31,7 +31,11 @@ impl Site<'_> {
         self.crash(index);
         self.record(index, format_args!("is wiped"));
         self.machines[index].directory = None;
-        self.may_create |= !INITIAL.into_iter().any(|initial| self.machines[initial].has_data());
+        self.wiped.insert(index);
+        if !INITIAL.into_iter().any(|initial| self.machines[initial].has_data()) {
+            self.may_create = true;
+            self.wiped.clear();
+        }
     }
 
     /// Starts the node of a machine. It first asks all nodes that may have a say.
@@ -79,6 +83,15 @@ impl Site<'_> {
             Decision::Join(cluster) if *cluster != own => {
                 self.sometimes.hit(Point::EmptyNodeJoinedRestored);
                 self.create_directory(index, *cluster);
+            }
+            Decision::Create if self.wiped.contains(&index) => {
+                let has_data = |other: usize| {
+                    self.machines[other].has_data()
+                        && self.directory_of(other).markers.cluster == own
+                };
+                ensure(!INITIAL.into_iter().any(has_data), Property::StatedIntent, || {
+                    format!("{} was wiped, and creates a cluster that has data", address(index))
+                })?;
             }
             _ => {}
         }

@@ -61,6 +61,8 @@ pub(super) struct Site<'a> {
     pub(super) last_revision: Revision,
     /// Whether all initial members have been without data since the last empty cluster has formed.
     pub(super) may_create: bool,
+    /// The machines that were wiped since all initial members were last empty.
+    pub(super) wiped: BTreeSet<usize>,
     /// Whether a majority has been made to forget committed writes.
     pub(super) has_lost_writes: bool,
     pub(super) sometimes: &'a mut Sometimes,
@@ -91,6 +93,7 @@ impl<'a> Site<'a> {
             acknowledged: Vec::new(),
             last_revision: Revision(0),
             may_create: true,
+            wiped: BTreeSet::new(),
             has_lost_writes: false,
             sometimes,
             random,

@@ -80,7 +80,8 @@ pub(super) async fn bootstrap(
     let is_forced = matches!(&options.mode, BootstrapMode::ByAddress(it) if it.is_forced);
     replace::settle(dir)?;
     if halt::read(dir)?.is_none() {
-        let may_force = is_forced && !matches!(previous, Some(Exit::Corruption(_) | Exit::Stale));
+        let may_force =
+            is_forced && !matches!(previous, Some(Exit::Corruption(_) | Exit::Stale { .. }));
         rewrite(options, tls, standby, may_force).await?;
     }
     let inspected = recovery::inspect(dir)?.with_wal_dir(options.wal_dir.clone());
@@ -123,7 +124,7 @@ pub(super) async fn bootstrap(
                 sleep(OTHER_CLUSTER_RETRY_DELAY).await;
             }
             Decision::Stop(refusal) => return Err(start.refuse(&refusal)),
-            _ if startup::is_stale(&answers) => start.on_stale(),
+            _ if startup::is_stale(&answers) => start.on_stale(false),
             decision => break (decision, answers),
         }
     };
@@ -226,8 +227,8 @@ impl<'a> Start<'a> {
         let nonce = random()? as u32;
         let mut start =
             Self { options, inspected, flags, directory, identity, nonce, corruption, doubt };
-        if let Some(Exit::Stale) = previous {
-            start.on_stale();
+        if let Some(Exit::Stale { is_vouched_for }) = previous {
+            start.on_stale(*is_vouched_for);
         }
         Ok(start)
     }
@@ -243,9 +244,11 @@ impl<'a> Start<'a> {
     }
 
     /// A peer has seen a later start. It accepts this process once that has a higher count.
-    fn on_stale(&mut self) {
+    fn on_stale(&mut self, is_vouched_for: bool) {
         self.identity.starts = self.identity.starts.saturating_add(Process::STALE_STARTS);
-        (self.doubt, self.directory.is_doubted) = (Some(Doubt::Stale), true);
+        if !is_vouched_for {
+            (self.doubt, self.directory.is_doubted) = (Some(Doubt::Stale), true);
+        }
     }
 
     fn refuse(self, refusal: &Refusal) -> NodeError {
