@@ -245,7 +245,7 @@ impl Flavor for Hasher {
     }
 
     fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
-        for chunk in bytes[..bytes.len().min(Hasher::PREFIX_BYTES)].chunks(8) {
+        for chunk in bytes[..bytes.len().min(Self::PREFIX_BYTES)].chunks(8) {
             self.mix(chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
         }
         Ok(())

@@ -24,9 +24,9 @@ impl Cluster {
         if outcome.to != before {
             self.check_leader(before, node_index, space)?;
             self.check_commits(before, node_index, space)?;
-            for other in 0..usize::from(bounds.nodes) {
-                if other != node_index {
-                    let (node, other) = (space.node(outcome.to), space.node(self.nodes[other]));
+            for (index, other) in self.nodes.iter().enumerate().take(bounds.nodes.into()) {
+                if index != node_index {
+                    let (node, other) = (space.node(outcome.to), space.node(*other));
                     check_log_matching(node, other)?;
                     check_progress(node, other)?;
                     check_progress(other, node)?;

@@ -41,7 +41,7 @@ pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
 /// The finding if a node has committed writes that the majority lacks.
 pub(super) fn lost_writes(state: &ClusterState) -> Option<Finding> {
     let witnesses = state.statuses().flat_map(|status| status.nodes_with_lost_writes());
-    let nodes = list_nodes(BTreeSet::from_iter(witnesses).into_iter())?;
+    let nodes = list_nodes(BTreeSet::from_iter(witnesses))?;
     Some(Level::Critical.because(
         "Alarm: writes were lost",
         format!("the majority lacks acknowledged writes that are still on {nodes}"),

@@ -184,7 +184,7 @@ pub fn read(
         } else {
             return Err(FormatError::NotABackup);
         };
-        let scratch = Scratch::new(Some(parent(path)).filter(|_| !is_standard_stream(path)));
+        let scratch = Scratch::new((!is_standard_stream(path)).then(|| parent(path)));
         let (backup, checksum) = format::decode(&mut file, allows_no_checksum, scratch, progress)?;
         Ok((backup, Verified { bytes: file.metadata()?.len(), checksum }))
     };

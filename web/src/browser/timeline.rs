@@ -126,8 +126,8 @@ impl TimelineView {
             "fit" => return self.reset(),
             _ => return,
         };
-        self.zoom = Some(window.resized(length, timeline.now))
-            .filter(|_| Instant(0) + length < timeline.end);
+        self.zoom =
+            (Instant(0) + length < timeline.end).then(|| window.resized(length, timeline.now));
     }
 
     /// Shows this interval, unless it is longer than the run.

@@ -31,7 +31,7 @@ fn rewind_equals_replay() {
         while fingerprints.len() < 3_000 && reference.step() {
             fingerprints.push(reference.sim().trace_hash());
         }
-        let mut run = Run::new(recipe.clone());
+        let mut run = Run::new(recipe);
         for _ in 0..30 {
             let steps = rng.below(fingerprints.len() as u64);
             run.seek(steps);

@@ -245,7 +245,7 @@ impl Watchers {
         out: &mut Responses,
     ) {
         let revision = Draft::revision;
-        let open = Some(self.cursor.revision).filter(|_| self.cursor.sub > 0);
+        let open = (self.cursor.sub > 0).then_some(self.cursor.revision);
         if open.is_some() && self.streams[&ticket].watchers[&id].batch.last().map(revision) == open
         {
             self.fall_behind((ticket, id), self.cursor.revision, limits);

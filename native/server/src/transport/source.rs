@@ -60,7 +60,7 @@ pub async fn survey_source(
     for (address, answer) in listening.into_iter().zip(answers) {
         match answer {
             Some(other) if is_working_source(succession, &other) => {
-                survey.with_leader = Some(other)
+                survey.with_leader = Some(other);
             }
             Some(_) => {}
             None => survey.warnings.push(format!(

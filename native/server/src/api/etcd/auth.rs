@@ -72,7 +72,7 @@ impl Auth for Backend {
         let ip = Remote::of(request.extensions()).ip;
         let pb::AuthUserAddRequest { name, password, options, hashed_password } =
             request.into_inner();
-        let password = Some(password).filter(|_| !options.is_some_and(|it| it.no_password));
+        let password = (!options.is_some_and(|it| it.no_password)).then_some(password);
         let password_hash = self.hash_password(ip, password, &hashed_password).await?;
         let header =
             self.change_auth(AuthChange::AddUser { user: name.into(), password_hash }).await?;

@@ -90,7 +90,7 @@ impl FramePacer {
             let block = self.open_block.unwrap_or(0) + length;
             self.block_peak = self.block_peak.max(block);
             // A block stays open until its last frame has arrived in full.
-            self.open_block = Some(block).filter(|_| !is_call || !head.has(END_HEADERS));
+            self.open_block = (!is_call || !head.has(END_HEADERS)).then_some(block);
             self.ends_block = head.has(END_HEADERS);
         }
     }

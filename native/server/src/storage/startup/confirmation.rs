@@ -16,7 +16,6 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::SystemTime;
 use tracing::warn;
 
 /// Why a data directory is unconfirmed.
@@ -119,7 +118,8 @@ struct Place {
 /// What tells a file from its copy.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Inode {
-    born: Option<SystemTime>,
+    #[expect(clippy::disallowed_types, reason = "it identifies a file, and measures nothing")]
+    born: Option<std::time::SystemTime>,
     /// `None` on a file system that may number its files anew at each mount.
     number: Option<u64>,
 }
