@@ -90,8 +90,6 @@ pub struct Raft {
     disk: Disk,
     incarnations: Incarnations,
     unconfirmed: Option<confirmation::Unconfirmed>,
-    /// Whether the node has started unconfirmed, and has been confirmed since.
-    was_confirmed: bool,
     /// When a leader of any term was last heard from. Initially the node's start time.
     leader_heard_at: Instant,
     quiet: quiet::Quiet,
@@ -215,7 +213,6 @@ impl Raft {
             disk: Disk::default(),
             incarnations: Incarnations::default(),
             unconfirmed: config.is_unconfirmed.then(Default::default),
-            was_confirmed: false,
             leader_heard_at: now,
             quiet: quiet::Quiet::default(),
             has_followed: false,
@@ -696,7 +693,7 @@ impl Raft {
     }
 }
 
-impl Inspection<'_> {
+impl<'a> Inspection<'a> {
     /// Whether the state machine is still being loaded from the snapshot on disk.
     pub fn is_loading(self) -> bool {
         self.raft.is_loading
@@ -737,5 +734,10 @@ impl Inspection<'_> {
     /// snapshot.
     pub fn configuration_index(self) -> Index {
         self.raft.configurations.latest().0
+    }
+
+    /// The latest configuration that this node knows to be committed.
+    pub fn committed_configuration(self) -> &'a Configuration {
+        self.raft.configurations.at(self.raft.commit)
     }
 }

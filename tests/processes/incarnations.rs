@@ -211,6 +211,35 @@ fn cluster_with_stale_directory() -> (Cluster, Incarnation) {
     (cluster, before)
 }
 
+#[test]
+fn originals_that_return_after_a_move_keep_serving_and_report_the_lost_writes() {
+    let mut cluster = start_admitted(0);
+    wait_until("the alarm is available", || {
+        cluster.report()["nodes"][0]["status"]["store"]["cluster_version"] == 4
+    });
+    let originals = [1, 2, 3].map(|id| cluster.data_dir(id));
+    (1..=3).for_each(|id| cluster.kill(id));
+    for (id, original) in (1..).zip(&originals) {
+        let moved = cluster.dir().join(format!("moved-{id}"));
+        copy(original, &moved);
+        cluster.set_data_dir(id, moved);
+        cluster.start_node(id);
+    }
+    cluster.wait_until_ready();
+    assert!(is_committed(&cluster.cli(["set", "precious", "1"])));
+    write_a_few(&cluster);
+    (1..=3).for_each(|id| cluster.kill(id));
+    for id in [2, 3] {
+        cluster.set_data_dir(id, originals[id as usize - 1].clone());
+        cluster.start_node(id);
+    }
+    cluster.wait_until_ready();
+    assert!(is_committed(&cluster.cli(["set", "later", "1"])));
+
+    cluster.start_node(1);
+    wait_until("the alarm", || cluster.cli(["alarm", "list"]).stdout == "LOST_WRITES for node 1\n");
+}
+
 /// Waits until node 1 has reported its old copy and is confirmed, as the same incarnation.
 fn wait_for_confirmation(cluster: &Cluster, before: Incarnation) {
     cluster.diagnostics(1).wait_for("the report", |line| line.contains("unconfirmed"));

@@ -57,7 +57,6 @@ impl Raft {
 
     pub(super) fn confirm(&mut self) {
         if self.unconfirmed.take().is_some() {
-            self.was_confirmed = true;
             self.output.events.push(Event::Confirmed);
         }
     }
@@ -69,11 +68,19 @@ impl Inspection<'_> {
         self.raft.unconfirmed.is_some()
     }
 
-    /// Whether it no longer matters that this node has started from an old copy, because it leads,
-    /// or has been confirmed and has a leader. To doubt it again would protect nothing, and could
+    /// Whether it no longer matters if this node has started from an old copy, because it leads, or
+    /// has stored an entry of its leader's term. To doubt it then would protect nothing, and could
     /// cost the cluster the leader that raises the alarm for the lost writes.
     pub fn is_vouched_for(self) -> bool {
-        let leader = self.raft.leader();
-        leader == Some(self.raft.id()) || (leader.is_some() && self.raft.was_confirmed)
+        let Raft { role, log, hard_state, .. } = self.raft;
+        match role {
+            Role::Leader(_) => true,
+            Role::Follower(follower) => {
+                let stored = follower.acknowledgement.verified.min(log.durable());
+                let has_current_entry = log.term_at(stored) == Some(hard_state.term);
+                self.raft.leader().is_some() && has_current_entry && !self.is_unconfirmed()
+            }
+            Role::Candidate(_) => false,
+        }
     }
 }
