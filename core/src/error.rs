@@ -403,8 +403,8 @@ impl fmt::Display for Error {
             Self::ClusterMismatch { have, want } if have.has_same_addresses(*want) => write!(
                 f,
                 "wrong cluster: the node belongs to cluster {have}, not {want}, because one of \
-                 them was restored from a backup; restart the client, or move away the data \
-                 directory of the node that does not belong"
+                 them was restored from a backup; restart the client, or see raft-cli doctor; the \
+                 nodes of one cluster must be restored from the same source with the same flags"
             ),
             Self::ClusterMismatch { have, want } => write!(
                 f,

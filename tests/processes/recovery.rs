@@ -112,9 +112,13 @@ fn lone_restore_needs_an_intent_and_cannot_replace_a_cluster_with_a_leader() {
     assert!(contents(&cluster.data_dir(1)) == before);
     assert_eq!(parse(&restore(&["--copy"]))["intent"], "copy");
 
-    // Without certificates, only the node's start can find the leader.
-    let unchecked = parse(&restore_alone(&cluster, &file, &["--replaces"]));
-    assert!(unchecked["warnings"].to_string().contains("could not be asked"), "{unchecked}");
+    assert_fails(&restore_alone(&cluster, &file, &["--replaces"]), 9, "--certs-dir");
+
+    // If the source is out of reach during the restore, only the node's start can find its leader.
+    [2, 3].into_iter().for_each(|id| cluster.kill(id));
+    parse(&restore_alone(&cluster, &file, &["--replaces"]));
+    [2, 3].into_iter().for_each(|id| cluster.start_node(id));
+    parse(&cli_at(&cluster, &[2, 3], &["get", "key"]));
     assert_fails(&CommandOutput::run(&mut lone_node(&cluster)), 9, "leader");
     parse(&cli_at(&cluster, &[2, 3], &["set", "key", "still served"]));
 }

@@ -5,12 +5,17 @@ use super::state::ClusterState;
 use super::{Finding, Level, list_nodes};
 use crate::announcement::{ForeignNode, Relation};
 use crate::raft::NotReady;
+use crate::request::Status;
 use std::collections::BTreeSet;
 
 /// The finding if a member has met a node of another cluster that competes for its addresses.
 pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
     let members = state.members.iter();
-    let with_data = members.filter(|member| member.status.is_some_and(|own| own.last_index.0 > 0));
+    // A member of the other cluster may have the same ID, and names this one's as foreign.
+    let incarnation = state.reference.configuration.cluster_incarnation;
+    let is_own =
+        |own: &Status| own.last_index.0 > 0 && own.configuration.cluster_incarnation == incarnation;
+    let with_data = members.filter(|member| member.status.is_some_and(is_own));
     let diagnostics = with_data.filter_map(|member| member.diagnostics);
     let mut rivals: Vec<&ForeignNode> = diagnostics.flat_map(|own| &own.foreign_nodes).collect();
     let can_write = rivals.iter().any(|rival| rival.has_leader);
@@ -56,7 +61,7 @@ pub(super) fn confirmation_advice(state: &ClusterState) -> Option<String> {
     let nodes = list_nodes(unconfirmed.map(|status| status.node))?;
     Some(format!(
         "the data on {nodes} may be an old copy, so an election needs all voters; start them, or, \
-         if one is gone for good, see \"A node is unconfirmed\" in docs/operations.md"
+         if one is gone for good or all are up already, see \"A node is unconfirmed\" in docs/operations.md"
     ))
 }
 
@@ -74,7 +79,7 @@ pub(super) fn no_cluster(state: &ClusterState) -> Finding {
         return Level::Critical.because(
             "Other nodes have the data",
             format!("{found}, but the data is still on {survivors}"),
-            "add those addresses to --cluster and run doctor again; do not restore a backup or \
+            "make sure that those nodes run, and that --cluster has their addresses; do not restore a backup or \
              create a cluster, because the writes on those nodes would be lost",
         );
     }

@@ -20,7 +20,7 @@ pub(super) fn init(dir: &Path, ignores_archive: bool) -> Result<(), ExitError> {
 pub(super) fn confirm(dir: &Path) -> Result<(), ExitError> {
     data_dir::check_path("--data-dir", dir)?;
     let outcome = "is confirmed, so its node's vote counts again";
-    report(dir, data_dir::confirm(dir)?, outcome, "is not unconfirmed")
+    report(dir, data_dir::confirm(dir)?, outcome, "needs no confirmation")
 }
 
 /// `raft-kv unfence`.

@@ -305,6 +305,7 @@ fn set_aside(dir: &Path) -> Result<Report, ExitError> {
     let moved = data_dir::move_aside(dir)?.map(|path| path.display().to_string());
     let line = match &moved {
         Some(moved) => format!("The old data is in {moved}, and the node will start empty"),
+        None if !dir.exists() => format!("{} does not exist; nothing was changed", dir.display()),
         None => format!("{} has no data; nothing was changed", dir.display()),
     };
     Ok(Report { json: json!({ "moved": moved }), lines: vec![line], error: None })

@@ -110,7 +110,12 @@ impl Restore {
         if intent == Intent::Replacement {
             let mut addresses = target.addresses.clone();
             addresses.extend(occupant.iter().flat_map(|it| it.addresses.clone()));
-            warnings.extend(check_has_no_leader(&succession, &addresses, &self.tls)?);
+            warnings.extend(check_has_no_leader(
+                &succession,
+                &addresses,
+                &self.tls,
+                target.runs_as_etcd,
+            )?);
         }
         warnings.extend(self.check_old_data(data_dir, occupant.as_ref(), &backup, progress)?);
         warnings.extend(occupant.and_then(|it| survivor_warning(&it, &succession)));
@@ -214,7 +219,8 @@ impl Restore {
         newer.map_or(Ok(warnings), |newer| {
             Err(refusal(format!(
                 "{} {newer}, so nothing was changed; to keep them, restore a file from raft-kv \
-                 export --salvage of this directory (for etcd's, a newer snapshot), and to give \
+                 export of this directory (with --salvage if it is corrupt; for etcd's, a newer \
+                 snapshot), and to give \
                  them up, add --discard-newer",
                 dir.display()
             )))
@@ -246,7 +252,7 @@ fn survivor_warning(occupant: &Occupant, succession: &Succession) -> Option<Stri
             if succession.is_from(occupant.incarnation) {
                 "is a copy"
             } else {
-                "has another source"
+                "replaces only the cluster that has made the backup"
             }
         )
     })

@@ -51,15 +51,26 @@ impl PeerTlsArgs {
 /// `other_addresses`, where members may have joined since the backup. Returns warnings.
 ///
 /// # Errors
-/// One has.
+/// One has, or it cannot be asked for lack of TLS flags. A script that was written for `etcdutl`
+/// has none, so if the node `runs_as_etcd`, that check is left to its start.
 pub(super) fn check_has_no_leader(
     succession: &Succession,
     other_addresses: &[String],
     tls: &PeerTlsArgs,
+    runs_as_etcd: bool,
 ) -> Result<Vec<String>, ExitError> {
     let tls = tls.clone().options();
-    let SourceSurvey { with_leader, warnings } =
+    let SourceSurvey { with_leader, needing_tls, warnings } =
         block_on(async || Ok(survey_source(succession, other_addresses, tls.as_ref()).await))?;
+    if let Some(address) = needing_tls.filter(|_| with_leader.is_none() && !runs_as_etcd) {
+        let message = format!(
+            "the node at {} may be a member of the source that has a leader, but it needs TLS, so \
+             nothing was changed; give --certs-dir or the node's --config, or stop that node; for \
+             a drill, use --copy",
+            address.escape_debug()
+        );
+        return Err(ExitError { exit: EXIT_IDENTITY, message });
+    }
     with_leader.map_or(Ok(warnings), |member| {
         let message = format!(
             "the source still has a leader, according to node {} at {}, so nothing was changed; \

@@ -178,8 +178,10 @@ impl Transcript {
             }
             Event::QuorumLost { lost } => {
                 let lost: Vec<String> = lost.iter().map(ToString::to_string).collect();
+                let (nodes, their) =
+                    if lost.len() == 1 { ("node", "its") } else { ("nodes", "their") };
                 error!(
-                    "quorum lost: nodes {} lost their data, so no leader can be elected; restore \
+                    "quorum lost: {nodes} {} lost {their} data, so no leader can be elected; restore \
                      one of their data directories, or stop this node and make a new cluster from \
                      it with raft-kv export and raft-kv restore",
                     lost.join(" and ")

@@ -5,15 +5,17 @@
 
 use crate::settings::Tls;
 use crate::transport::announce::exchange;
+use crate::transport::dial::open_at;
 use futures_util::future::join_all;
 use raft_kv_core::announcement::{Announcement, Succession};
 use raft_kv_core::id::Incarnation;
+use raft_kv_core::link::Failure;
 use raft_kv_net::certificates::TlsOptions;
 use raft_kv_net::tls::{Audience, NodeTls, Policy, TlsError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -31,6 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct SourceSurvey {
     /// The announcement of a member that has a leader, if there is one.
     pub with_leader: Option<Announcement>,
+    /// The address of a node that could not be asked because no certificates were given.
+    pub needing_tls: Option<String>,
     /// Which nodes could not be asked, and why.
     pub warnings: Vec<String>,
 }
@@ -63,14 +67,28 @@ pub async fn survey_source(
                 survey.with_leader = Some(other);
             }
             Some(_) => {}
-            None => survey.warnings.push(format!(
+            None => {
+                if tls.peers.is_none() && refuses_plaintext(address).await {
+                    survey.needing_tls = Some(address.clone());
+                }
+                survey.warnings.push(format!(
                 "the program at {} could not be asked whether the source has a leader ({advice}); \
                  if it is a member of the source, stop it before you start this node",
                 address.escape_debug()
-            )),
+            ));
+            }
         }
     }
     survey
+}
+
+/// Whether a node at `address` turns a connection without TLS away. A proxy whose node is down
+/// only closes it, and must not stand in the way of a restore.
+async fn refuses_plaintext(address: &str) -> bool {
+    let Ok(targets) = lookup_host(address).await else { return false };
+    let options = Tls::default().connect_options();
+    let attempts = targets.map(|target| open_at(target, address, &options));
+    join_all(attempts).await.iter().any(|it| matches!(it, Err(Failure::Rejected(_))))
 }
 
 fn load(options: &TlsOptions) -> Result<Arc<NodeTls>, TlsError> {
