@@ -6,11 +6,14 @@ use crate::connections::peer_id;
 use crate::files::contents;
 use crate::harness::{self, Cluster, CommandOutput, Node, Port, WAIT_TIMEOUT, binary, wait_until};
 use crate::load::block_on;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::{SinkExt as _, StreamExt as _};
+use raft_kv_core::api::Secret;
 use raft_kv_core::id::ClusterId;
 use raft_kv_core::wire::{Frame, Hello, VERSION};
-use raft_kv_net::certificates;
 use raft_kv_net::tls::issue::Authority;
+use raft_kv_net::{certificates, password};
 use raft_kv_server::testing::PEER_PATH;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use serde_json::{Value, json};
@@ -84,6 +87,33 @@ impl Members {
 fn is_ready(address: &str) -> bool {
     let response = harness::http::send(address, "GET /readyz", "", b"", WAIT_TIMEOUT);
     response.is_ok_and(|response| response.status() == 200)
+}
+
+#[test]
+fn users_can_be_set_up_without_a_password_for_root_and_with_hashes() {
+    let mut members = Members::prepare(1);
+    members.start(1, &[1], "new");
+    members.wait_until_ready();
+    let call = |method: &str, request: Value| {
+        let line = format!("POST /v3/auth/{method}");
+        harness::http::json(members.cluster.address(1), &line, &request.to_string(), WAIT_TIMEOUT)
+    };
+    let hash =
+        |text: &str| STANDARD.encode(password::hash(&Secret::new(text), Some(4)).unwrap().expose());
+    call("user/add", json!({ "name": "ann", "hashedPassword": hash("added") })).unwrap();
+    call("user/add", json!({ "name": "bob", "password": "old", "hashedPassword": "x" })).unwrap();
+    call("user/changepw", json!({ "name": "bob", "hashedPassword": hash("new") })).unwrap();
+    let unusable = call("user/changepw", json!({ "name": "bob", "hashedPassword": "eA==" }));
+    assert!(unusable.unwrap_err().contains("bcrypt"));
+    call("user/add", json!({ "name": "root", "options": { "no_password": true } })).unwrap();
+    call("user/grant", json!({ "user": "root", "role": "root" })).unwrap();
+    call("enable", json!({})).unwrap();
+
+    let logs_in = |name, password| {
+        call("authenticate", json!({ "name": name, "password": password })).is_ok()
+    };
+    assert!(logs_in("ann", "added") && logs_in("bob", "new"));
+    assert!(!logs_in("ann", "") && !logs_in("bob", "old"));
 }
 
 #[test]

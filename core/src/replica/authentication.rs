@@ -13,8 +13,9 @@ use crate::request::Request;
 pub struct LoginSetup {
     /// Random bytes from the operating system. The core's own generator is predictable.
     pub token_key: Secret,
-    /// Whether a client's certificate can name a user at this node.
-    pub accepts_certificates: bool,
+    /// Whether authentication may be turned on while root has no password, as it may where a client's
+    /// certificate can name a user.
+    pub allows_root_without_password: bool,
 }
 
 /// The driver's latest [`LoginSetup`]. Without any, requests pass unchanged, which suits only a
@@ -49,7 +50,7 @@ impl Authentication {
         let Some(setup) = &self.setup else { return Ok(()) };
         let auth = state.store.auth();
         let lacks_password = auth.user(ROOT).is_some_and(|root| root.password_hash.is_none());
-        if lacks_password && !setup.accepts_certificates && !auth.is_enabled() {
+        if lacks_password && !setup.allows_root_without_password && !auth.is_enabled() {
             let reason = "root could not log in, because it has no password and the node takes no \
                           certificates; run raft-cli user passwd root first";
             return Err(Error::Invalid { reason: reason.to_owned() });

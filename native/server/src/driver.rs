@@ -413,11 +413,13 @@ impl Driver {
     }
 
     fn login_setup(&self) -> LoginSetup {
-        let Settings { tls, options, .. } = &*self.shared.settings;
+        let Settings { tls, options, runs_as_etcd, .. } = &*self.shared.settings;
+        let accepts_certificates =
+            tls.clients.is_some() && options.admission.certificates_name_users;
         LoginSetup {
             token_key: Secret::new(random_bytes::<32>()),
-            accepts_certificates: tls.clients.is_some()
-                && options.admission.certificates_name_users,
+            // etcd's launchers create the users in a first run without TLS.
+            allows_root_without_password: accepts_certificates || *runs_as_etcd,
         }
     }
 

@@ -18,7 +18,7 @@ use crate::error::ExitError;
 use clap::error::{ContextKind, ErrorKind};
 use client_url::ClientUrl;
 use members::{DEFAULT_TOKEN, Members, PeerUrl};
-use raft_kv_core::config::{Retention, Timing};
+use raft_kv_core::config::{REQUEST_BYTES_CEILING, Retention, TXN_OPS_CEILING, Timing};
 use raft_kv_net::address::Url;
 use raft_kv_server::{BootstrapMode, InitialCluster, NodeOptions, Port, Profile, Traffic};
 use settings::{Settings, flag_of_variable};
@@ -233,14 +233,21 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     override_with(&mut options.undo_retention, undo_retention);
     options.undo_bytes = settings.take_with("undo-size", super::retention::parse_size)?;
     options.cache_bytes = settings.take_with("cache-size", super::retention::parse_cache_size)?;
-    override_with(&mut options.txn_ops_max, settings.take("max-txn-ops")?);
-    override_with(&mut options.request_bytes_max, settings.take("max-request-bytes")?);
+    for (flag, option, max) in [
+        ("max-txn-ops", &mut options.txn_ops_max, TXN_OPS_CEILING),
+        ("max-request-bytes", &mut options.request_bytes_max, REQUEST_BYTES_CEILING),
+    ] {
+        let given = settings.take(flag)?;
+        override_with(option, settings.limit(flag, given, max));
+    }
     let quota = settings.take::<i64>("quota-backend-bytes")?;
     options.quota_bytes = quota.filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
     options.archive = settings.take("archive")?;
     options.no_bootstrap = options.archive.is_some();
     override_with(&mut options.etcd_version, settings.take("etcd-version")?);
     let progress = settings.duration("watch-progress-notify-interval")?;
+    let progress =
+        settings.limit("watch-progress-notify-interval", progress, Duration::from_hours(24));
     override_with(&mut options.watch_progress_interval, progress.map(|it| it.max(millis(100))));
     let slow = settings.duration("warning-unary-request-duration")?;
     override_with(&mut options.slow_request_ms, slow.map(|it| it.as_millis() as u64));

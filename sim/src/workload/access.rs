@@ -33,7 +33,7 @@ pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {
 /// What the driver of `node` tells its replica at `now` about logging in.
 pub(crate) fn login_setup(node: NodeId, now: Instant) -> LoginSetup {
     let token_key = Secret::new(format!("chosen by node {node} at {now}"));
-    LoginSetup { token_key, accepts_certificates: accepts_certificates(node) }
+    LoginSetup { token_key, allows_root_without_password: accepts_certificates(node) }
 }
 
 /// The caller with an administrator's certificate.

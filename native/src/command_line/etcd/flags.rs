@@ -267,6 +267,13 @@ pub(super) static TABLE: &[Row] = &[
         treatment: Ignored,
         note: "There is no v2 API, so all clients must use v3",
     },
+    Row {
+        flags: "cluster-active-size cluster-remove-delay cluster-sync-interval config force \
+                max-result-buffer max-retry-attempts peer-heartbeat-interval \
+                peer-election-timeout retry-interval snapshot v vv",
+        treatment: Ignored,
+        note: "etcd ignores it too",
+    },
     Row { flags: "unsafe-no-fsync", treatment: Ignored, note: "Every write is synced" },
     Row {
         flags: "discovery= discovery-srv= discovery-token= discovery-endpoints=",

@@ -4,7 +4,7 @@ use super::auto_tls::AutoCertificate;
 use super::settings::Settings;
 use raft_kv_net::address::host_and_port;
 use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
-use raft_kv_net::password::BCRYPT_COST_DEFAULT;
+use raft_kv_net::password::{BCRYPT_COST_DEFAULT, BCRYPT_COSTS};
 use raft_kv_net::tls::{Policy, Version};
 use raft_kv_server::{Admission, Keepalive, NodeOptions, Port, Traffic};
 use std::net::Ipv6Addr;
@@ -90,8 +90,15 @@ pub(super) fn apply(
             port.traffic = Traffic::Metrics;
         }
     }
-    options.bcrypt_cost = Some(settings.take("bcrypt-cost")?.unwrap_or(BCRYPT_COST_DEFAULT));
+    options.bcrypt_cost = Some(bcrypt_cost(settings)?);
     Ok(certificates.into_iter().flatten().collect())
+}
+
+/// As in etcd, a cost that bcrypt does not have is replaced by the default.
+fn bcrypt_cost(settings: &mut Settings) -> Result<u32, String> {
+    let (min, max) = BCRYPT_COSTS.into_inner();
+    let given = settings.take("bcrypt-cost")?.filter(|cost| (min..=31).contains(cost));
+    Ok(settings.limit("bcrypt-cost", given, max).unwrap_or(BCRYPT_COST_DEFAULT))
 }
 
 /// Applies `--auto-tls` with `prefix`. As in etcd, a certificate that is given takes precedence.

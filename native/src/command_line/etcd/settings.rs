@@ -83,6 +83,19 @@ impl Settings {
         Ok(())
     }
 
+    /// Lowers the `value` of `flag` to `max`, with a notice. etcd has no such ceiling.
+    pub(super) fn limit<T: Ord + Copy + std::fmt::Debug>(
+        &mut self,
+        flag: &str,
+        value: Option<T>,
+        max: T,
+    ) -> Option<T> {
+        if value? > max {
+            self.notices.push(format!("--{flag} is lowered to its maximum, {max:?}"));
+        }
+        Some(value?.min(max))
+    }
+
     /// Go takes one dash or two, and a switch has a value only after `=`.
     fn read_arguments(&mut self, arguments: &[OsString]) -> Result<(), String> {
         let mut arguments = arguments.iter().map(|argument| text(argument));

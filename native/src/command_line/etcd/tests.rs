@@ -63,6 +63,16 @@ fn every_flag_is_treated_as_its_row_says() {
 }
 
 #[test]
+fn values_that_etcd_accepts_are_lowered_to_their_ceilings() {
+    let line = "etcd --bcrypt-cost=20 --max-txn-ops=99999 --max-request-bytes=999999999";
+    let (options, notices) = run(line).unwrap();
+    let NodeOptions { bcrypt_cost, txn_ops_max, request_bytes_max, .. } = options;
+    assert_eq!((bcrypt_cost, txn_ops_max, request_bytes_max), (Some(14), 16_384, 64 << 20));
+    assert_eq!(notices.iter().filter(|notice| notice.contains("is lowered")).count(), 3);
+    assert_eq!(run("etcd --bcrypt-cost=99").unwrap().0.bcrypt_cost, Some(10));
+}
+
+#[test]
 fn a_ca_requires_certificates_but_only_the_flag_makes_them_users() {
     for (flags, expected) in [
         ("", (false, false)),

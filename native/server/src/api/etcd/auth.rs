@@ -3,11 +3,14 @@
 use super::backend::{Answer, Backend};
 use super::{convert, errors};
 use crate::api::auth::Remote;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use raft_kv_backup::etcd_messages::{permission, permission_message};
 use raft_kv_core::api::{AuthChange, AuthInfo, AuthQuery, Read, Secret, Write};
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::wire::Credentials;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, auth_server::Auth};
+use raft_kv_net::password;
 use std::net::IpAddr;
 use tonic::{Request, Response, Status};
 
@@ -73,7 +76,13 @@ impl Auth for Backend {
         let pb::AuthUserAddRequest { name, password, options, hashed_password } =
             request.into_inner();
         let password = (!options.is_some_and(|it| it.no_password)).then_some(password);
-        let password_hash = self.hash_password(ip, password, &hashed_password).await?;
+        // etcd ignores a hash here, so that a user with only a hash gets the empty password.
+        let password_hash = match password {
+            Some(password) if password.is_empty() && !hashed_password.is_empty() => {
+                Some(self.take_hash(&hashed_password).await?)
+            }
+            password => self.hash_password(ip, password).await?,
+        };
         let header =
             self.change_auth(AuthChange::AddUser { user: name.into(), password_hash }).await?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
@@ -112,7 +121,10 @@ impl Auth for Backend {
         let pb::AuthUserChangePasswordRequest { name, password, hashed_password } =
             request.into_inner();
         let password = Some(password).filter(|password| !password.is_empty());
-        let password_hash = self.hash_password(ip, password, &hashed_password).await?;
+        let password_hash = match password {
+            None if !hashed_password.is_empty() => Some(self.take_hash(&hashed_password).await?),
+            password => self.hash_password(ip, password).await?,
+        };
         let header =
             self.change_auth(AuthChange::SetPassword { user: name.into(), password_hash }).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
@@ -218,17 +230,25 @@ impl Backend {
         }
     }
 
+    /// Decodes a `hashedPassword`, but only for a caller who may set one.
+    async fn take_hash(&self, encoded: &str) -> Result<Secret, Status> {
+        self.require_root().await?;
+        let hash = STANDARD.decode(encoded).ok().map(Secret::new);
+        hash.filter(password::is_usable).ok_or_else(|| {
+            let cost = password::BCRYPT_COSTS.end();
+            Status::invalid_argument(format!(
+                "hashedPassword must be a bcrypt hash in base64, with a cost of at most {cost}"
+            ))
+        })
+    }
+
     /// Hashes a new password, but only for a caller who may set one.
     async fn hash_password(
         &self,
         ip: IpAddr,
         password: Option<String>,
-        bcrypt_hash: &str,
     ) -> Result<Option<Secret>, Status> {
         self.require_root().await?;
-        if !bcrypt_hash.is_empty() {
-            return Err(Status::invalid_argument("hashedPassword is not supported; send password"));
-        }
         let Some(password) = password else { return Ok(None) };
         let hash = self.api.auth.hash_password(ip, Secret::new(password)).await;
         hash.map(Some).map_err(|error| match error {
