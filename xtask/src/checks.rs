@@ -27,7 +27,7 @@ Runs what CI runs and stops at the first step that fails.
   format     rustfmt
   tests      unit tests, golden scripts, simulated seeds, real processes, and
              the recorded costs that are cheap to count
-  lints      clippy
+  lints      clippy, and Ruff for the Python checks
   journeys   the main end-to-end journeys of the page in headless Chromium
   wasm       the page's own tests, with wasm-pack in headless Chromium
 
@@ -89,7 +89,7 @@ const QUICK: &[Step] = &[
 const TEST: &[Step] = &[
     Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) },
     Step { name: "tests", run: host_tests },
-    Step { name: "lints", run: || run::run(&mut clippy(&["--workspace"])) },
+    Step { name: "lints", run: lints },
     Step { name: "journeys", run: || web::end_to_end(Profile::Quick, &[]) },
     Step { name: "wasm", run: wasm_pack_test },
 ];
@@ -159,6 +159,20 @@ fn few_seeds() -> Result {
 fn host_tests() -> Result {
     run::both(tools::fault_injection, || run::run(cargo_test().arg("--no-run")))?;
     host_tests::run()
+}
+
+fn lints() -> Result {
+    run::run(&mut clippy(&["--workspace"]))?;
+    let python = tools::python_with("tests/requirements-lint.txt")?;
+    run::run(Command::new(python).args([
+        "-m",
+        "ruff",
+        "check",
+        "--no-cache",
+        "--config",
+        "tests/ruff.toml",
+        ".",
+    ]))
 }
 
 fn clippy(selection: &[&str]) -> Command {

@@ -14,6 +14,7 @@ first step that fails.
 
   differ       random requests get the same answers as from etcd; N seeds per
                area against a leader and against a follower (default 5)
+  lag          the fields of responses relate as in etcd on a member that lags
   etcdctl      etcdctl's commands
   kubernetes   kube-apiserver and kube-controller-manager
   undo         ten deleted namespaces are brought back while Kubernetes'
@@ -25,7 +26,7 @@ first step that fails.
   go-storage   Kubernetes' own tests of its storage layer and watch cache
   go-etcd      etcd's own integration tests
   go-e2e       etcd's own end-to-end tests, which start the node as `etcd`
-  patroni      two PostgreSQL servers under Patroni
+  patroni      two PostgreSQL servers under Patroni, also with a lagging member
   examples     the Python examples
   deploy       builds the artifacts of `cargo xtask dist`, installs and runs
                each, with the systemd units and the Compose file; needs root
@@ -75,8 +76,9 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 15] = [
+    let steps: [Step<&dyn Fn() -> Result>; 16] = [
         Step { name: "differ", run: &|| differ(seeds) },
+        Step { name: "lag", run: &lag },
         Step { name: "etcdctl", run: &etcdctl },
         Step { name: "kubernetes", run: &kubernetes },
         Step { name: "undo", run: &undo },
@@ -99,6 +101,12 @@ fn differ(seeds: &str) -> Result {
     let etcd = tools::etcd()?;
     let python = tools::python_with("tests/compat/requirements.txt")?;
     run::run(script(&python, "on_cluster.py")?.args(["differ", "--seeds", seeds]).env("ETCD", etcd))
+}
+
+fn lag() -> Result {
+    let mut on_etcd = script(&tools::python()?, "lag.py")?;
+    run::run(on_etcd.args(["--store", "etcd"]).env("ETCD", tools::etcd()?))?;
+    consumer("lag.py", &[], [])
 }
 
 fn etcdctl() -> Result {
@@ -188,7 +196,8 @@ fn patroni() -> Result {
         ("PATRONI", program("PATRONI", "patroni")?),
         ("PATRONICTL", program("PATRONICTL", "patronictl")?),
     ];
-    consumer("patroni.py", &[], programs)
+    consumer("patroni.py", &[], programs.clone())?;
+    consumer("patroni_lag.py", &[], programs)
 }
 
 fn examples() -> Result {
