@@ -13,6 +13,7 @@
 mod apply;
 mod disk;
 mod duties;
+mod freshness;
 mod histories;
 mod memory;
 mod requests;
@@ -53,6 +54,7 @@ mod tests;
 pub use authentication::LoginSetup;
 pub use availability::Availability;
 pub use fetches::{Fetch, Fetched, LogRead};
+pub use freshness::Freshness;
 pub use histories::Recall;
 pub use jobs::{Job, JobKind, JobResult};
 pub use message::{Envelope, PeerBody};
@@ -322,6 +324,7 @@ impl Replica {
                 applied,
                 command_applied_at: now,
                 applying: None,
+                acknowledged: Default::default(),
                 restored_commit,
             },
             wall_clock: UnixTime(0),

@@ -27,6 +27,7 @@ mod exemption;
 mod fingerprint;
 mod foreign_leader;
 pub(crate) mod frames;
+mod freshness;
 mod leases;
 mod locks;
 mod membership;
@@ -384,7 +385,8 @@ impl Checker {
         }
         let holds_earlier = &mut self.nodes.entry(view.node).or_default().holds_earlier_writes;
         *holds_earlier = view.holds_writes && (*holds_earlier || !view.disk_is_full);
-        self.check_store(view, applied, effects, sometimes)
+        self.check_store(view, applied, effects, sometimes)?;
+        self.check_freshness(view, effects)
     }
 
     /// Compares a node's store, responses and watches with the model. Before the step, the node had

@@ -97,7 +97,8 @@ impl KeyChange {
 /// A message from the node on a watch stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchResponse {
-    /// The node's current revision. In a progress report, the revision that it vouches for.
+    /// With changes and in a progress report, the revision after which the watch can resume, once
+    /// the last piece of that revision has arrived. Otherwise, the node's current revision.
     pub revision: Revision,
     /// The content.
     pub event: WatchEvent,

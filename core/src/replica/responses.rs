@@ -180,8 +180,10 @@ impl Replica {
             let is_due =
                 |forward: &PendingForward| is_applied || is_blocked || forward.deadline <= now;
             let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
-            let PendingForward { ticket, flow, write, .. } = confirmed.forward;
+            let PendingForward { ticket, flow, write, leader, .. } = confirmed.forward;
             if is_applied || is_blocked {
+                let (index, term) = self.state.acknowledged;
+                self.state.acknowledged = (index.max(confirmed.applied.index), term.max(leader.1));
                 self.complete_write(Origin::Client(ticket, flow), confirmed.applied, write);
             } else {
                 self.reply(ticket, Err(Error::OutcomeUnknown));

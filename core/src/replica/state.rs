@@ -1,7 +1,7 @@
 //! What every part of a replica may read, and none may change.
 
 use crate::config::Config;
-use crate::id::{EntryId, Index, NodeId};
+use crate::id::{EntryId, Index, NodeId, Term};
 use crate::raft::Raft;
 use crate::store::Store;
 use crate::time::{ClusterTime, Instant};
@@ -21,6 +21,9 @@ pub(super) struct State {
     pub(super) command_applied_at: Instant,
     /// The entry that a job is applying.
     pub(super) applying: Option<EntryId>,
+    /// The highest index, and the highest term of a leader, among the forwarded writes that this
+    /// node has acknowledged.
+    pub(super) acknowledged: (Index, Term),
     /// The commit index that was on disk at startup.
     pub(super) restored_commit: Index,
 }

@@ -6,9 +6,9 @@ pub(crate) use recollection::Recollection;
 
 use raft_kv_core::announcement::{LastWrite, Standing};
 use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId, Revision, Term};
+use raft_kv_core::id::{Index, NodeId, Revision};
 use raft_kv_core::raft::{Configuration, Event};
-use raft_kv_core::replica::{Availability, Replica};
+use raft_kv_core::replica::{Availability, Freshness, Replica};
 use raft_kv_core::startup::Halt;
 use raft_kv_core::store::auth::Auth;
 use std::sync::atomic::AtomicU64;
@@ -25,7 +25,9 @@ pub(crate) struct ReplicaView {
     revision: AtomicU64,
     compact_revision: AtomicU64,
     auth: watch::Sender<Auth>,
-    leadership: watch::Sender<(Term, Option<NodeId>)>,
+    leader: watch::Sender<Option<NodeId>>,
+    /// While a store is being loaded, this keeps the last entry of the previous one.
+    freshness: watch::Sender<Freshness>,
     availability: watch::Sender<Availability>,
     has_started: watch::Sender<bool>,
     halted: SetOnce<Halt>,
@@ -38,6 +40,8 @@ pub(crate) struct ReplicaView {
 #[derive(Clone, Debug, Default)]
 pub struct Position {
     pub(crate) configuration: Configuration,
+    /// The latest configuration that is known to be committed.
+    pub(crate) committed: Configuration,
     pub(crate) has_formed: bool,
     pub(crate) has_data: bool,
     pub(crate) has_leader: bool,
@@ -53,6 +57,7 @@ impl Position {
         let is_vouched_for = replica.raft().inspect().is_vouched_for();
         Self {
             configuration: configuration.clone(),
+            committed: replica.raft().inspect().committed_configuration().clone(),
             has_formed,
             has_data,
             has_leader,
@@ -78,7 +83,13 @@ impl ReplicaView {
         if version(&self.auth.borrow()) != version(store.auth()) {
             self.auth.send_replace(store.auth().clone());
         }
-        update(&self.leadership, (raft.term(), raft.leader()));
+        update(&self.leader, raft.leader());
+        // After the revision, because a reader of both must not pair a new term with an old one.
+        let mut freshness = replica.freshness();
+        if raft.inspect().is_loading() {
+            freshness.applied = self.freshness().applied;
+        }
+        update(&self.freshness, freshness);
         // After the users, because readers take them as final once the node has started.
         update(&self.has_started, !replica.is_starting());
         if let Some(previous) = update(&self.availability, replica.availability()) {
@@ -103,7 +114,8 @@ impl ReplicaView {
         Index(self.known_commit.load(Relaxed))
     }
 
-    /// The store's revision. It is at least that of every response sent so far.
+    /// The store's revision. It is at least that of every response sent so far, unless the node
+    /// [lacks its own writes](Freshness::lacks_own_writes).
     pub(crate) fn revision(&self) -> Revision {
         Revision(self.revision.load(Relaxed).max(1))
     }
@@ -122,12 +134,12 @@ impl ReplicaView {
         self.auth.subscribe()
     }
 
-    pub(crate) fn term(&self) -> Term {
-        self.leadership.borrow().0
+    pub(crate) fn freshness(&self) -> Freshness {
+        *self.freshness.borrow()
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        self.leadership.borrow().1
+        *self.leader.borrow()
     }
 
     /// Whether the node must send its clients to other nodes.

@@ -285,7 +285,7 @@ fn check_write(
     // Local reads are checked against the applied index, so this extends to them.
     let is_blocked = view.disk_is_full || view.is_receiving_snapshot || view.is_unavailable;
     let is_applied = revision <= model.state(view.applied).revision
-        || Exemption::FollowerCannotApply.applies_if(is_blocked);
+        || Exemption::FollowerCannotApply.applies_if(is_blocked && view.freshness.lacks_own_writes);
     ensure(is_applied, Property::Model, || {
         format!("node {node} acknowledges entry {at} before its local reads can see it")
     })

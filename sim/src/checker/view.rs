@@ -3,7 +3,7 @@
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{EntryId, Index, NodeId, Term};
 use raft_kv_core::raft::{Configuration, Log, Progress, Role};
-use raft_kv_core::replica::{Availability, Replica};
+use raft_kv_core::replica::{Availability, Freshness, Replica};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
@@ -29,6 +29,8 @@ pub struct View<'a> {
     pub commit: Index,
     /// The index of the last applied entry.
     pub applied: Index,
+    /// What it puts into the headers of etcd's API.
+    pub freshness: Freshness,
     /// The last entry included in its latest snapshot.
     pub snapshot: EntryId,
     /// Whether its disk is out of free space.
@@ -73,6 +75,7 @@ impl<'a> View<'a> {
             },
             commit: raft.commit_index(),
             applied: replica.applied_index(),
+            freshness: replica.freshness(),
             snapshot: raft.snapshot_last(),
             disk_is_full: raft.inspect().disk_is_full(),
             is_receiving_snapshot: raft.inspect().is_receiving_snapshot(),

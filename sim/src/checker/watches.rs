@@ -154,6 +154,11 @@ impl Stream {
             WatchEvent::Changes { id, changes, partial } => {
                 let cursor = self.running.get_mut(id).ok_or(unknown)?;
                 cursor.pass(changes, *partial, model, state.revision)?;
+                // Some clients of etcd resume after the revision in the header.
+                let complete = if *partial { revision.prev() } else { *revision };
+                let is_resumable = cursor.due(model, complete).is_none()
+                    && changes.iter().all(|change| change.item.mod_revision <= *revision);
+                require(is_resumable, "reports a revision after which it cannot resume")?;
                 self.unfinished.take_if(|it| it == id || !self.running.contains_key(it));
                 require(self.unfinished.is_none(), "interrupts the pieces of another watch")?;
                 self.unfinished = partial.then_some(*id);

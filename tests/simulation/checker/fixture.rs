@@ -6,7 +6,7 @@ use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, Writ
 use raft_kv_core::raft::{
     Body, Configuration, Durable, Entry, HardState, Log, Member, Message, Payload, Progress,
 };
-use raft_kv_core::replica::{Effects, Envelope, PeerBody};
+use raft_kv_core::replica::{Effects, Envelope, Freshness, PeerBody};
 use raft_kv_core::request::Reply;
 use raft_kv_core::store::Store;
 use raft_kv_core::time::{ClusterTime, Instant};
@@ -283,6 +283,8 @@ fn view<'a>(
     followers: &'a BTreeMap<NodeId, Progress>,
 ) -> View<'a> {
     static LIMITS: LazyLock<Limits> = LazyLock::new(Limits::default);
+    let index = Index(node.applied);
+    let applied = EntryId { index, term: log.term_at(index).unwrap_or_default() };
     View {
         limits: &LIMITS,
         node: NodeId(node.id),
@@ -294,6 +296,7 @@ fn view<'a>(
         leader_heard_at: Instant::default(),
         commit: Index(node.commit),
         applied: Index(node.applied),
+        freshness: Freshness { applied, answered_term: applied.term, lacks_own_writes: false },
         snapshot: node.snapshot,
         disk_is_full: false,
         is_receiving_snapshot: false,

@@ -134,7 +134,13 @@ impl Stream {
         self.response_bytes_max = self.response_bytes_max.map(|max| max.max(2 * bytes));
         self.large = partial.then_some(LargeRevision::Sending);
         self.unacknowledged_bytes += bytes;
-        self.send_changes((ticket, self.turn), changes, partial, store, out);
+        self.send_changes(
+            (ticket, self.turn),
+            changes,
+            (next.last_revision(), partial),
+            store,
+            out,
+        );
         Some(next)
     }
 
@@ -258,7 +264,8 @@ impl Watchers {
         }
         let watcher = stream.watchers.get_mut(&id).expect("the watch exists");
         let changes = std::mem::take(&mut watcher.batch);
-        stream.send_changes((ticket, id), changes, false, store, out);
+        let last = changes.last().map_or(first, revision);
+        stream.send_changes((ticket, id), changes, (last, false), store, out);
     }
 
     /// Gives lagging watches their turns, fairly between flows and in rotation within a stream.

@@ -37,16 +37,15 @@ impl Stream {
         }
     }
 
-    /// Sends changes, or holds them back if any has a cold value.
+    /// Sends the changes up to `revision`, or holds them back if any has a cold value.
     pub(super) fn send_changes(
         &mut self,
         (stream, id): (Ticket, WatchId),
         drafts: Vec<Draft>,
-        partial: bool,
+        (revision, partial): (Revision, bool),
         store: &Store,
         out: &mut Responses,
     ) {
-        let revision = store.revision();
         let event = |changes| WatchEvent::Changes { id, changes, partial };
         if drafts.iter().all(|draft| draft.cold.is_none()) {
             let changes = drafts.into_iter().map(|draft| draft.change).collect();

@@ -97,7 +97,7 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         AuthServer,
         HealthServer
     );
-    gateway::router(grpc.clone()).merge(grpc).merge(health::router(api))
+    gateway::router(api.clone(), grpc.clone()).merge(grpc).merge(health::router(api))
 }
 
 /// The status of a call or a stream that the gate refuses.

@@ -1,7 +1,7 @@
 //! etcd's alarms: those that an administrator has raised, and those that a node's status implies.
 
 use super::backend::Backend;
-use raft_kv_core::api::{Alarm, Txn, TxnResult, Write};
+use raft_kv_core::api::{Alarm, Write};
 use raft_kv_core::error::AlarmKind;
 use raft_kv_core::id::{NodeId, Revision};
 use raft_kv_core::raft::DiskHealth;
@@ -9,12 +9,7 @@ use raft_kv_core::request;
 use raft_kv_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, AlarmType};
 use std::collections::BTreeSet;
-use std::time::Duration;
-use tokio::time::timeout;
 use tonic::Status;
-
-/// How long a call tries to catch up with the leader before it uses the node's own state.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All alarms that a node reports. Those that nobody has raised end with their cause. Clients take
 /// any alarm for a cluster that refuses writes, so one that stops nothing is left out.
@@ -43,9 +38,7 @@ impl Backend {
         if request.action() != AlarmAction::Get {
             self.require_root().await?;
         }
-        // Operators need the list most when there is no quorum, so that is not an error.
-        let catching_up = timeout(CATCH_UP_TIMEOUT, self.call::<TxnResult>(Txn::default()));
-        let is_current = self.leader().is_some() && matches!(catching_up.await, Ok(Ok(_)));
+        let is_current = self.catch_up_with_leader().await?;
         let status = self.node_status().await?;
         let kind = match request.alarm() {
             AlarmType::None => None,

@@ -9,16 +9,18 @@ use crate::net::presence::Presence;
 use axum::http::HeaderMap;
 use futures_util::stream;
 use raft_kv_client::{Client, ClientError};
+use raft_kv_core::api::{Read, Txn, TxnResult};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Purpose;
-use raft_kv_core::id::{NodeId, Revision};
+use raft_kv_core::id::{NodeId, Revision, Term};
 use raft_kv_core::replica::Availability;
-use raft_kv_core::request::{self, Reply, Request};
+use raft_kv_core::request::{self, Consistency, Reply, Request};
 use raft_kv_etcd_api::etcdserverpb::ResponseHeader;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::codegen::BoxStream;
 use tonic::{Response, Status};
 
@@ -40,6 +42,9 @@ const ENDED_STREAM_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a stream without a log-in stays open. It is not refused at once, because etcd's clients
 /// expect the refusal of each watch within the stream, and log in again when they see it.
 const ANONYMOUS_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often a call that is catching up with the leader looks whether there still is one.
+pub(super) const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a gRPC method.
 pub(super) type Answer<T> = Result<Response<T>, Status>;
@@ -105,21 +110,70 @@ impl Backend {
         self.api.view.leader()
     }
 
-    /// The header of a response at `revision`.
+    /// The header of a write or a linearizable read that has been answered at `revision`.
     pub(super) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
+        self.header_in(self.api.view.freshness().answered_term, revision)
+    }
+
+    /// The term of this node's own state. Patroni takes a response for outdated only if its term
+    /// is old, so this must be called before the state is read.
+    pub(super) fn applied_term(&self) -> Term {
+        self.api.view.freshness().applied.term
+    }
+
+    pub(super) fn header_in(&self, term: Term, revision: Revision) -> Option<ResponseHeader> {
         let api = &self.api;
         Some(ResponseHeader {
             cluster_id: api.settings.identity.cluster.0,
             member_id: api.settings.identity.node.0,
             revision: revision.0.cast_signed(),
             // etcd never reports term 0.
-            raft_term: api.view.term().0.max(1),
+            raft_term: term.0.max(1),
         })
     }
 
     /// The header of a response that has no revision of its own.
     pub(super) fn current_header(&self) -> Option<ResponseHeader> {
-        self.header(self.api.view.revision())
+        self.header_in(self.applied_term(), self.api.view.revision())
+    }
+
+    /// Executes a read, and returns its result with the term for its header.
+    ///
+    /// A member of etcd applies a write before it acknowledges it, so its serializable reads see
+    /// that write. Where this node has not, the read waits for it as a linearizable one.
+    pub(super) async fn read<T>(
+        &self,
+        read: Read,
+        is_serializable: bool,
+    ) -> Result<(T, Term), Status>
+    where
+        T: TryFrom<Reply, Error = Error>,
+    {
+        let before = self.api.view.freshness();
+        let is_local = is_serializable && !before.lacks_own_writes;
+        let consistency = if is_local { Consistency::Local } else { Consistency::Linearizable };
+        let answer = self.try_call(Request::Read { read, consistency }).await;
+        let term = if is_local { before.applied.term } else { self.applied_term() };
+        Ok((answer.map_err(|error| self.read_status(error))?, term))
+    }
+
+    /// Waits until this node has applied all that is committed, and returns whether it has.
+    /// Operators need some answers most when there is no leader, so that is not an error.
+    ///
+    /// # Errors
+    /// There is a leader, but this node cannot catch up with it.
+    pub(super) async fn catch_up_with_leader(&self) -> Result<bool, Status> {
+        let mut reading = pin!(self.try_call::<TxnResult>(Read::Txn(Txn::default())));
+        while self.leader().is_some() {
+            match timeout(CONTACT_TIMEOUT, &mut reading).await {
+                Ok(Err(error)) if error.is_retriable() && self.leader().is_some() => {
+                    return Err(errors::status(error));
+                }
+                Ok(result) => return Ok(result.is_ok()),
+                Err(_) => {}
+            }
+        }
+        Ok(false)
     }
 
     /// Executes a request.

@@ -1,9 +1,8 @@
 //! The Cluster service. A member's ID is its node ID.
 
-use super::backend::{Answer, Backend};
+use super::backend::{Answer, Backend, CONTACT_TIMEOUT};
 use super::errors;
 use crate::api::member_address;
-use raft_kv_core::api::{Read, Txn};
 use raft_kv_core::error::ConfChangeError::{LastVoter, LosesQuorum};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Revision};
@@ -15,9 +14,6 @@ use raft_kv_net::address::{Address, Url};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
-
-/// How long MemberList waits for a quorum before it goes on.
-const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a change waits for a new voter.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,11 +61,13 @@ impl Cluster for Backend {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Answer<pb::MemberListResponse> {
-        // Operators need the list most when there is no quorum, so that is not an error.
-        if self.leader().is_some() {
-            let _ = timeout(CONTACT_TIMEOUT, self.catch_up(request.get_ref().linearizable)).await;
+        if request.get_ref().linearizable {
+            self.catch_up_with_leader().await?;
         }
-        let request::Status { node, configuration, .. } = self.node_status().await?;
+        if self.leader().is_some() {
+            let _ = timeout(CONTACT_TIMEOUT, self.await_profiles()).await;
+        }
+        let (node, configuration) = (self.api.settings.identity.node, self.listed().await?);
         // kubeadm may ask the learner that it has just added. If the list lacks that learner, it
         // concludes that there is nothing to promote. This error makes it ask another member.
         if !configuration.members.contains_key(&node) {
@@ -94,19 +92,27 @@ impl Backend {
         self.header(Revision(0))
     }
 
-    /// Waits for the profiles of the running members, because a member of etcd has published its
-    /// own before it serves. If the list `is_linearizable`, also waits for all committed changes.
-    async fn catch_up(&self, is_linearizable: bool) {
-        if is_linearizable {
-            let _ = self.api.call(&self.context, Read::Txn(Txn::default()).into()).await;
+    /// The committed configuration, since a later one may yet be dropped. Before the first commit,
+    /// it is the initial one.
+    async fn listed(&self) -> Result<Configuration, Status> {
+        let status = self.node_status().await?;
+        if status.configuration_index <= status.commit_index {
+            return Ok(status.configuration);
         }
+        let committed = self.api.inbox.position().await.ok_or_else(errors::stopped)?.committed;
+        Ok(if committed.members.is_empty() { status.configuration } else { committed })
+    }
+
+    /// Waits for the profiles of the running members, because a member of etcd has published its
+    /// own before it serves.
+    async fn await_profiles(&self) {
         let api = &self.api;
         let is_running = |id: &&NodeId| {
             **id == api.settings.identity.node
                 || api.transport.inspect(|links| links.is_linked(**id))
         };
         while api.settings.options.has_peer_port()
-            && let Ok(request::Status { configuration: it, .. }) = self.node_status().await
+            && let Ok(it) = self.listed().await
             && it.members.keys().filter(is_running).any(|id| !it.profiles.contains_key(id))
         {
             sleep(PROFILE_POLL_INTERVAL).await;
@@ -157,7 +163,12 @@ impl Backend {
                 response => break response.and_then(Changed::try_from),
             }
         };
-        Ok(self.members(&changed.map_err(errors::status)?.after))
+        let after = changed.map_err(errors::status)?.after;
+        // As in etcd, the next MemberList at this node shows the change.
+        if after.members.contains_key(&self.api.settings.identity.node) {
+            let _ = timeout(CONTACT_TIMEOUT, self.catch_up_with_leader()).await;
+        }
+        Ok(self.members(&after))
     }
 
     fn members(&self, configuration: &Configuration) -> Vec<pb::Member> {

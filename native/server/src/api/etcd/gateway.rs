@@ -7,6 +7,7 @@ use super::backend::REQUIRE_LEADER;
 use super::errors;
 use super::framing::{Encoded, PREFIX_BYTES, framed_length};
 use super::json::convert;
+use crate::api::Api;
 use crate::api::http::received;
 use crate::inbox::CallContext;
 use axum::body::Body;
@@ -23,7 +24,7 @@ use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDe
 use raft_kv_net::json::describe;
 use serde_json::json;
 use std::convert::Infallible;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use tonic::{Code, Status};
 use tower_service::Service as _;
 
@@ -118,9 +119,9 @@ static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 });
 
 /// The gateway in front of the gRPC `services`. Clients of etcd 3.3 use the prefix `/v3beta`.
-pub(super) fn router(services: Router) -> Router {
+pub(super) fn router(api: Arc<Api>, services: Router) -> Router {
     let router = Router::new().route("/v3/{*path}", post(serve));
-    router.route("/v3beta/{*path}", post(serve)).with_state(services)
+    router.route("/v3beta/{*path}", post(serve)).with_state((api, services))
 }
 
 /// The part of a path after `/v3/`.
@@ -140,7 +141,7 @@ pub(super) fn failure(path: &str, status: Status) -> Response {
 }
 
 async fn serve(
-    State(services): State<Router>,
+    State((api, services)): State<(Arc<Api>, Router)>,
     Extension(context): Extension<CallContext>,
     request: Request,
 ) -> Response {
@@ -152,6 +153,10 @@ async fn serve(
             if is_in_etcd { errors::unimplemented() } else { Status::not_found("Not Found") };
         return failure(uri.path(), status);
     };
+    // As over gRPC, a restarted node must not answer from the older state that was on its disk.
+    if path != "maintenance/status" {
+        api.view.has_started(api.inbox.timing().call_timeout()).await;
+    }
     let started = call(services, &method, context, request).await;
     match (started, method.is_server_streaming()) {
         (Ok((first, _)), false) => json_response(StatusCode::OK, first.unwrap_or_default()),

@@ -5,10 +5,10 @@ use super::framing::EncodedBody;
 use super::items::encode_range;
 use super::{convert, errors};
 use futures_util::stream;
-use raft_kv_core::api::{LeaseInfo, Op, OpResult, Range, RangeResult, Read, Txn, TxnResult, Write};
+use raft_kv_core::api::{LeaseInfo, Op, OpResult, RangeResult, Read, Txn, TxnResult, Write};
 use raft_kv_core::client::Pages;
 use raft_kv_core::error::Error;
-use raft_kv_core::request::{self, Consistency};
+use raft_kv_core::id::Term;
 use raft_kv_etcd_api::etcdserverpb::kv_server::Kv;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, request_op};
 use tonic::codegen::BoxStream;
@@ -20,8 +20,9 @@ impl Kv for Backend {
         let is_serializable = request.get_ref().serializable;
         // The request shares the connection's buffer, so it must not outlive its translation.
         let range = convert::range(&request.into_inner())?;
-        let mut result = self.read_range(range, is_serializable).await?;
-        let header = self.header(result.revision);
+        let (mut result, term): (RangeResult, _) =
+            self.read(Read::Range(range), is_serializable).await?;
+        let header = self.header_in(term, result.revision);
         if self.context.reply_bytes() <= TONIC_BYTES_MAX {
             return Ok(Response::new(convert::range_response(header, result)));
         }
@@ -44,18 +45,21 @@ impl Kv for Backend {
         let pages = pages.ok_or_else(|| {
             Status::unimplemented("RangeStream supports only ascending key order; use Range")
         })?;
-        let next = |(backend, mut pages, is_local): (Self, Pages, bool)| async move {
+        let is_serializable = request.serializable;
+        let next = move |(backend, mut pages, first_term): (Self, Pages, Option<Term>)| async move {
             let Some(range) = pages.next_read() else { return Ok(None) };
-            let mut page = pages.on_page(backend.read_range(range, is_local).await?);
+            // This node has the revision of the first page, so the others need no quorum.
+            let is_local = is_serializable || first_term.is_some();
+            let (page, term) = backend.read(Read::Range(range), is_local).await?;
+            let (mut page, term) = (pages.on_page(page), first_term.unwrap_or(term));
             let kvs = std::mem::take(&mut page.items);
             let response = match pages.next_read() {
                 Some(_) => pb::RangeResponse::default(),
-                None => convert::range_response(backend.header(page.revision), page),
+                None => convert::range_response(backend.header_in(term, page.revision), page),
             };
-            // This node has the revision of the first page, so the others need no quorum.
-            Ok(Some(((encode_range(&response, kvs, true), None), (backend, pages, true))))
+            Ok(Some(((encode_range(&response, kvs, true), None), (backend, pages, Some(term)))))
         };
-        let responses = stream::try_unfold((self.clone(), pages, request.serializable), next);
+        let responses = stream::try_unfold((self.clone(), pages, None), next);
         Ok(EncodedBody::response(Box::pin(stream::empty()), responses))
     }
 
@@ -95,14 +99,14 @@ impl Kv for Backend {
         let is_compacted = self.api.view.is_compacted();
         let ops_max = self.api.inbox.limits().txn_ops_max;
         let txn = convert::txn(&request.into_inner(), ops_max, is_compacted)?;
-        let request = if txn.is_read_only() {
-            read(Read::Txn(txn), is_serializable)
+        let (result, term): (TxnResult, _) = if txn.is_read_only() {
+            self.read(Read::Txn(txn), is_serializable).await?
         } else {
-            Write::Txn(txn).into()
+            let answer = self.try_call(Write::Txn(txn)).await;
+            let result = answer.map_err(|error| self.read_status(error))?;
+            (result, self.api.view.freshness().answered_term)
         };
-        let answer = self.try_call::<TxnResult>(request).await;
-        let result = answer.map_err(|error| self.read_status(error))?;
-        let header = self.header(result.revision);
+        let header = self.header_in(term, result.revision);
         self.respond(move || convert::txn_response(header, result)).await
     }
 
@@ -114,18 +118,6 @@ impl Kv for Backend {
         let revision = self.call(Write::Compact { revision }).await?;
         Ok(Response::new(pb::CompactionResponse { header: self.header(revision) }))
     }
-}
-
-impl Backend {
-    async fn read_range(&self, range: Range, is_serializable: bool) -> Result<RangeResult, Status> {
-        let answer = self.try_call(read(Read::Range(range), is_serializable)).await;
-        answer.map_err(|error| self.read_status(error))
-    }
-}
-
-fn read(read: Read, is_serializable: bool) -> request::Request {
-    let consistency = if is_serializable { Consistency::Local } else { Consistency::Linearizable };
-    request::Request::Read { read, consistency }
 }
 
 /// Whether a transaction has operations, and all of them ask for a serializable read.

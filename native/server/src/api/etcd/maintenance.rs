@@ -7,6 +7,7 @@ use raft_kv_backup::Format;
 use raft_kv_core::api::{Read, StoreHash};
 use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::Goal;
 use raft_kv_core::request::{self, Consistency, Reply};
 use raft_kv_etcd_api::etcdserverpb::{self as pb, maintenance_server::Maintenance};
 use tokio::time::timeout;
@@ -21,6 +22,7 @@ impl Maintenance for Backend {
     }
 
     async fn status(&self, _: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
+        let applied = self.api.view.freshness().applied;
         let status = self.node_status().await?;
         let mut problems = Vec::new();
         if status.leader.is_none() {
@@ -30,19 +32,19 @@ impl Maintenance for Backend {
         problems.extend(alarms.map(|it| format!("memberID:{} alarm:{}", it.node, it.kind)));
         let quota = status.store.quota_bytes.unwrap_or(self.api.settings.limit_bytes());
         Ok(Response::new(pb::StatusResponse {
-            header: self.header(status.store.revision),
+            header: self.header_in(applied.term, status.store.revision),
             version: self.api.settings.options.etcd_version.clone(),
             db_size: status.store.database_bytes().cast_signed(),
             db_size_in_use: status.store.database_bytes().cast_signed(),
             leader: status.leader.map_or(0, |leader| leader.0),
             raft_index: status.commit_index.0,
-            raft_term: status.term.0,
-            raft_applied_index: status.applied_index.0,
+            raft_term: applied.term.0.max(1),
+            raft_applied_index: status.applied_index.max(applied.index).0,
             errors: problems,
             storage_version: self.api.etcd_cluster_version(),
             db_size_quota: quota.try_into().unwrap_or(i64::MAX),
             downgrade_info: Some(pb::DowngradeInfo::default()),
-            is_learner: status.configuration.learners.contains_key(&status.node),
+            is_learner: status.configuration.learners.get(&status.node) == Some(&Goal::Stay),
         }))
     }
 
@@ -63,11 +65,12 @@ impl Maintenance for Backend {
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Answer<pb::HashKvResponse> {
         let read = Read::Hash { revision: convert::revision(request.get_ref().revision) };
+        let term = self.applied_term();
         let hash: StoreHash =
             self.call(request::Request::Read { read, consistency: Consistency::Local }).await?;
         let compacted = hash.compact_revision.0.cast_signed();
         Ok(Response::new(pb::HashKvResponse {
-            header: self.header(hash.revision),
+            header: self.header_in(term, hash.revision),
             // The CRC of an empty store is 0, which clients take for a missing field.
             hash: !hash.hash,
             compact_revision: if compacted == 0 { -1 } else { compacted },
@@ -81,12 +84,18 @@ impl Maintenance for Backend {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Answer<Self::SnapshotStream> {
+        let (term, version) = (self.applied_term(), self.api.etcd_cluster_version());
         let backup = BackupStream::start(&self.api, &self.context.caller, Format::Etcd);
         let mut backup = backup.await.map_err(errors::status)?;
         self.respond_with_stream(request, |backend, _, outbox| async move {
-            let header = backend.header(backup.point.revision);
+            let header = backend.header_in(term, backup.point.revision);
             while let Some((blob, remaining_bytes)) = backup.next().await.map_err(errors::status)? {
-                let response = pb::SnapshotResponse { header, remaining_bytes, blob };
+                let response = pb::SnapshotResponse {
+                    header,
+                    remaining_bytes,
+                    blob,
+                    version: version.clone(),
+                };
                 let sent = timeout(STALL_TIMEOUT, outbox.send(response)).await;
                 sent.map_err(|_| {
                     Status::aborted("the client stopped reading; take a new backup")

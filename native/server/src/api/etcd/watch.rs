@@ -266,7 +266,12 @@ impl WatchCall {
             WatchEvent::Ended { id, error } => {
                 self.watches.remove(&id);
                 let cancel_reason = errors::cancel_reason(error);
-                pb::WatchResponse { canceled: true, cancel_reason, ..self.response(id, revision) }
+                // Earlier events may be undelivered, so no revision is safe to resume after.
+                pb::WatchResponse {
+                    canceled: true,
+                    cancel_reason,
+                    ..self.response(id, Revision(0))
+                }
             }
             WatchEvent::Canceled { id } => {
                 self.pending = None;
@@ -424,7 +429,7 @@ impl WatchCall {
     }
 
     fn response(&self, id: WatchId, revision: Revision) -> pb::WatchResponse {
-        let header = self.backend.header(revision);
+        let header = self.backend.header_in(self.backend.applied_term(), revision);
         pb::WatchResponse { header, watch_id: id.cast_signed(), ..pb::WatchResponse::default() }
     }
 }
