@@ -61,7 +61,8 @@ pub(super) fn confirmation_advice(state: &ClusterState) -> Option<String> {
     let nodes = list_nodes(unconfirmed.map(|status| status.node))?;
     Some(format!(
         "the data on {nodes} may be an old copy, so an election needs all voters; start them, or, \
-         if one is gone for good or all are up already, see \"A node is unconfirmed\" in docs/operations.md"
+         if one is gone for good or all are up already, see \"A node is unconfirmed\" in \
+         docs/operations.md"
     ))
 }
 
@@ -79,8 +80,8 @@ pub(super) fn no_cluster(state: &ClusterState) -> Finding {
         return Level::Critical.because(
             "Other nodes have the data",
             format!("{found}, but the data is still on {survivors}"),
-            "make sure that those nodes run, and that --cluster has their addresses; do not restore a backup or \
-             create a cluster, because the writes on those nodes would be lost",
+            "make sure that those nodes run, and that --cluster has their addresses; do not \
+             restore a backup or create a cluster, because the writes on those nodes would be lost",
         );
     }
     let (source, flag) = state.archive.map_or(("BACKUP", ""), |url| (url, " --empty"));

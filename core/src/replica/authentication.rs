@@ -13,8 +13,8 @@ use crate::request::Request;
 pub struct LoginSetup {
     /// Random bytes from the operating system. The core's own generator is predictable.
     pub token_key: Secret,
-    /// Whether authentication may be turned on while root has no password, as it may where a client's
-    /// certificate can name a user.
+    /// Whether authentication may be turned on while root has no password, as it may where a
+    /// client's certificate can name a user.
     pub allows_root_without_password: bool,
 }
 

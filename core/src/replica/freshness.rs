@@ -1,11 +1,11 @@
 //! How recent the state is from which a node answers.
 //!
 //! Raft's current term rises with the first message of a new leader, long before a node that lags
-//! has that leader's data. A client that compares terms in order to recognize an outdated node needs
-//! the term of the data instead, which is what etcd's response headers carry.
+//! has that leader's data. A client that compares terms in order to recognize an outdated node
+//! needs the term of the data instead, which is what etcd's response headers carry.
 
 use crate::id::{EntryId, Term};
-use crate::replica::Replica;
+use crate::replica::state::State;
 
 /// What a node can say about its state at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,23 +13,22 @@ pub struct Freshness {
     /// The last entry in the store, or the default while the store is being loaded. A local read
     /// that starts later sees at least this entry, and so every write of an earlier term.
     pub applied: EntryId,
-    /// A committed term that is at least that of every write and linearizable read that the node has
-    /// answered.
+    /// A committed term that is at least that of every write and linearizable read that the node
+    /// has answered.
     pub answered_term: Term,
     /// Whether the node has acknowledged a write that its local reads cannot see yet. A follower
     /// does that while it cannot apply entries, so as not to keep its clients waiting.
     pub lacks_own_writes: bool,
 }
 
-impl Replica {
-    /// See [`Freshness`].
-    pub fn freshness(&self) -> Freshness {
-        let is_loading = self.state.raft.inspect().is_loading();
-        let applied = if is_loading { EntryId::default() } else { self.state.applied };
-        let (index, term) = self.state.acknowledged;
-        Freshness {
+impl Freshness {
+    pub(super) fn of(state: &State) -> Self {
+        let is_loading = state.raft.inspect().is_loading();
+        let applied = if is_loading { EntryId::default() } else { state.applied };
+        let (index, term) = state.acknowledged;
+        Self {
             applied,
-            answered_term: term.max(self.state.applied.term),
+            answered_term: term.max(state.applied.term),
             lacks_own_writes: index > applied.index,
         }
     }

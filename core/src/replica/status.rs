@@ -6,7 +6,7 @@ use crate::config::Limits;
 use crate::error::Limit;
 use crate::id::{Incarnation, Index, NodeId};
 use crate::raft::{DiskHealth, NotReady, Progress, Raft, SnapshotMeta};
-use crate::replica::{Availability, Replica};
+use crate::replica::{Availability, Freshness, Replica};
 use crate::request::{FollowerStatus, FullDisk, Resources, Status, StoreStatus, TxnLimits, Waits};
 use crate::store::Store;
 use crate::store::capacity::write_bytes_max;
@@ -28,6 +28,11 @@ impl Replica {
             has_leader: raft.leader().is_some(),
             last_write: last_write.unwrap_or_default(),
         }
+    }
+
+    /// How recent the state is from which the node answers.
+    pub fn freshness(&self) -> Freshness {
+        Freshness::of(&self.state)
     }
 
     /// The node's current status, as shown by `raft-cli status`.

@@ -134,13 +134,9 @@ impl Stream {
         self.response_bytes_max = self.response_bytes_max.map(|max| max.max(2 * bytes));
         self.large = partial.then_some(LargeRevision::Sending);
         self.unacknowledged_bytes += bytes;
-        self.send_changes(
-            (ticket, self.turn),
-            changes,
-            (next.last_revision(), partial),
-            store,
-            out,
-        );
+        // The search may have stopped within a revision of which this response has nothing.
+        let revision = if partial { next.revision } else { next.revision.prev() };
+        self.send_changes((ticket, self.turn), changes, (revision, partial), store, out);
         Some(next)
     }
 

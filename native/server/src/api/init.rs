@@ -71,7 +71,7 @@ pub(super) async fn permit(api: &Api, is_empty_wanted: bool) -> Result<(), Strin
     if silent.len() > tolerated {
         return Err(silent.join(" and "));
     }
-    // The client asks all nodes at once, so the refusal of another would come too late for this one.
+    // The client asks all nodes at once, so another's refusal would come too late for this one.
     if !is_empty_wanted && let Some(id) = member_with_quarantined_data(api).await {
         return Err(format!("node {id} has corrupt-* files"));
     }

@@ -181,9 +181,9 @@ impl Transcript {
                 let (nodes, their) =
                     if lost.len() == 1 { ("node", "its") } else { ("nodes", "their") };
                 error!(
-                    "quorum lost: {nodes} {} lost {their} data, so no leader can be elected; restore \
-                     one of their data directories, or stop this node and make a new cluster from \
-                     it with raft-kv export and raft-kv restore",
+                    "quorum lost: {nodes} {} lost {their} data, so no leader can be elected; \
+                     restore one of their data directories, or stop this node and make a new \
+                     cluster from it with raft-kv export and raft-kv restore",
                     lost.join(" and ")
                 );
                 None
