@@ -335,7 +335,9 @@ fn last_copy_is_salvaged_after_its_node_has_quarantined_it() {
     };
     cluster.kill(1);
     let before = contents(&dir);
-    assert_fails(&restore_from(&cluster, 1, &[text(&early), "--replace"]), 9, "source lacks");
+    let certs = cluster.certs_dir();
+    let flags = [text(&early), "--replace", "--certs-dir", text(&certs)];
+    assert_fails(&restore_from(&cluster, 1, &flags), 9, "source lacks");
     assert_fails(&export(&cluster, "first", &[]), 1, "--salvage");
     assert_eq!(parse(&export(&cluster, "first", &["--salvage"]))["keys"], 1);
     assert!(contents(&dir) == before);

@@ -154,7 +154,8 @@ async fn serve(
         return failure(uri.path(), status);
     };
     // As over gRPC, a restarted node must not answer from the older state that was on its disk.
-    if path != "maintenance/status" {
+    // An empty one has no such state.
+    if path != "maintenance/status" && api.view.known_commit().0 > 0 {
         api.view.has_started(api.inbox.timing().call_timeout()).await;
     }
     let started = call(services, &method, context, request).await;
