@@ -155,7 +155,10 @@ async fn serve(
     };
     // As over gRPC, a restarted node must not answer from the older state that was on its disk.
     // An empty one has no such state.
-    if path != "maintenance/status" && api.view.known_commit().0 > 0 {
+    if path != "maintenance/status"
+        && api.view.is_starting()
+        && api.inbox.position().await.is_some_and(|own| own.has_data)
+    {
         api.view.has_started(api.inbox.timing().call_timeout()).await;
     }
     let started = call(services, &method, context, request).await;
