@@ -388,6 +388,36 @@ fn nodes_of_the_old_cluster_or_of_another_backup_do_not_mix_in() {
 }
 
 #[test]
+fn backup_replaces_one_of_another_cluster_or_of_a_later_revision_only_with_a_flag() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let (dir, earlier) = (cluster.data_dir(1), cluster.dir().join("earlier"));
+    let file = cluster.dir().join("nightly");
+    let save = |cluster: &Cluster, flags: &[&str]| {
+        cluster.cli([&["backup", file.to_str().unwrap()], flags].concat())
+    };
+    fs::write(&file, "no backup").unwrap();
+    assert_eq!(save(&cluster, &[]).code, 0);
+    cluster.kill(1);
+    crate::files::copy(&dir, &earlier);
+    cluster.start_node(1);
+    assert_eq!(cluster.cli(["set", "key", "precious"]).code, 0);
+    assert_eq!(save(&cluster, &[]).code, 0);
+    let good = fs::read(&file).unwrap();
+
+    for (copy, reason) in [(Some(&earlier), "which is later"), (None, "another cluster")] {
+        cluster.wipe(1).unwrap();
+        copy.inspect(|copy| crate::files::copy(copy, &dir));
+        cluster.start_node(1);
+        cluster.wait_until_ready();
+        let refused = save(&cluster, &[]);
+        assert!(refused.code == 9 && refused.stderr.contains(reason), "{refused:?}");
+        assert!(fs::read(&file).unwrap() == good);
+    }
+    assert_eq!(save(&cluster, &["--overwrite"]).code, 0);
+    assert!(fs::read(&file).unwrap() != good);
+}
+
+#[test]
 fn empty_member_that_starts_first_joins_without_a_vote() {
     let (source, _) = filled();
     let (expected, file) = (items(&source), back_up(&source, "backup"));

@@ -23,7 +23,7 @@ pub enum ErrorKind {
     Usage,
     /// The bucket, the directory or a file cannot be used, perhaps only for a while.
     Storage,
-    /// The archive belongs to another cluster.
+    /// The archive belongs to another cluster, or the file to write is a better backup.
     Foreign,
     /// Another version of raft-kv has written it.
     Unsupported,

@@ -29,6 +29,7 @@ pub struct PartialBackup {
     file: File,
     temporary: PathBuf,
     path: PathBuf,
+    may_overwrite: bool,
 }
 
 impl PartialBackup {
@@ -50,7 +51,14 @@ impl PartialBackup {
         let mut options = File::options();
         options.read(true).write(true).create_new(true).mode(FILE_MODE);
         let file = options.open(&temporary).map_err(|error| write_error(path, &error))?;
-        Ok(Self { file, temporary, path: path.to_owned() })
+        Ok(Self { file, temporary, path: path.to_owned(), may_overwrite: false })
+    }
+
+    /// Lets the backup replace one of another cluster or of a later revision, if `is_allowed`.
+    #[must_use]
+    pub fn overwriting(mut self, is_allowed: bool) -> Self {
+        self.may_overwrite = is_allowed;
+        self
     }
 
     /// Appends bytes.
@@ -118,14 +126,45 @@ impl PartialBackup {
     /// Durably gives the file its final name. Its `checksum` must have been verified.
     ///
     /// # Errors
-    /// The disk fails.
-    pub fn commit(self, checksum: Checksum) -> Result<Verified, BackupError> {
+    /// The disk fails, or a backup of another cluster or of a later revision has that name.
+    pub fn commit(mut self, checksum: Checksum) -> Result<Verified, BackupError> {
+        if !self.may_overwrite
+            && let Some(what) = self.better_backup()
+        {
+            return Err(ErrorKind::Foreign.because(format!(
+                "{} is a backup of {what}, and was not replaced; choose another name, or add \
+                 --overwrite",
+                self.path.display()
+            )));
+        }
         let failed = |error| write_error(&self.path, &error);
         self.file.sync_all().map_err(failed)?;
         let bytes = self.file.metadata().map_err(failed)?.len();
         fs::rename(&self.temporary, &self.path).map_err(failed)?;
         File::open(parent(&self.path)).and_then(|dir| dir.sync_all()).map_err(failed)?;
         Ok(Verified { bytes, checksum })
+    }
+
+    /// Describes the file at the final name, if it is intact and may have what this one lacks.
+    fn better_backup(&mut self) -> Option<String> {
+        let (scratch, quiet) = (|| Scratch::new(Some(parent(&self.path))), &Progress::new(false));
+        let mut file = File::open(&self.path).ok()?;
+        let old = format::origin(&mut file, scratch(), quiet)?;
+        let new = format::origin(&mut self.file, scratch(), quiet)?;
+        let what = if old.cluster != new.cluster {
+            format!(
+                "another cluster, or of this one before a restore, at revision {}",
+                old.revision
+            )
+        } else if old.revision > new.revision {
+            format!(
+                "revision {}, which is later than the new one's, {}",
+                old.revision, new.revision
+            )
+        } else {
+            return None;
+        };
+        format::verify(&mut file, true, quiet).ok().map(|_| what)
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) use etcd::consistent_index;
 use crate::content::Backup;
 use crate::progress::Progress;
 use crate::scratch::Scratch;
+use raft_kv_core::id::{Incarnation, Revision};
 use raft_kv_core::values::CorruptFile;
 use ring::digest::{Context, SHA256};
 use std::cell::Cell;
@@ -230,6 +231,27 @@ pub(crate) fn decode(
         Format::Etcd => etcd::decode(file, checked.content_bytes, &mut scratch, progress)?,
     };
     Ok((backup, checked.checksum))
+}
+
+/// The cluster that a backup was made of, and how far that had come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Origin {
+    /// [`Incarnation::UNKNOWN`] in etcd's format.
+    pub(crate) cluster: Incarnation,
+    pub(crate) revision: Revision,
+}
+
+/// The origin of a file of either format, or `None` if it is no backup that this version can read.
+/// Only etcd's format has to be decoded for that.
+pub(crate) fn origin(
+    file: &mut (impl Read + Seek),
+    scratch: Scratch,
+    progress: &Progress,
+) -> Option<Origin> {
+    raft_kv::origin(file).or_else(|| {
+        let (backup, _) = decode(file, true, scratch, progress).ok()?;
+        Some(Origin { cluster: Incarnation::UNKNOWN, revision: backup.snapshot.store.revision() })
+    })
 }
 
 /// Passes the next `length` bytes of `file` to `consume`.

@@ -31,11 +31,11 @@ Examples:
   raft-cli backup --follow s3://backups/db --recipient age1...
   raft-cli backup --follow file:///mnt/backups/db --retention 30d
 A backup shows the store at one revision, and includes every write acknowledged before the command
-started. An existing FILE is replaced only once the new backup is complete and verified. Without a
-quorum, use raft-kv export.
+started. An existing FILE is replaced only once the new backup is complete and verified, and not if
+it is a backup of another cluster or of a later revision. Without a quorum, use raft-kv export.
 
 With --follow, the command runs until it is stopped, and stores every change within about a second.
-Give it the addresses of all nodes. S3's settings and credentials come from the AWS_* variables.
+It follows the membership. S3's settings and credentials come from the AWS_* variables.
 
 All forms need the role root. See also raft-kv inspect and raft-kv restore.";
 
@@ -47,6 +47,9 @@ pub(super) struct BackupArgs {
     /// The backup file to write, - for standard output, or the s3:// or file:/// URL of an archive
     #[arg(value_name = "FILE|URL")]
     destination: PathBuf,
+    /// Replace FILE even if it is a backup of another cluster or of a later revision
+    #[arg(long, conflicts_with = "follow")]
+    overwrite: bool,
     /// Back up continuously to the URL, so that every moment can be restored
     #[arg(long)]
     follow: bool,
@@ -76,7 +79,7 @@ pub(super) async fn run(
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
-    let BackupArgs { destination, follow, recipient, full_interval, retention } = args;
+    let BackupArgs { destination, overwrite, follow, recipient, full_interval, retention } = args;
     let url = destination.to_str().filter(|text| is_url(text));
     if url.is_none() && (follow || !recipient.is_empty()) {
         return Err(CliError::usage(
@@ -107,7 +110,8 @@ pub(super) async fn run(
         } else if is_piped {
             return Ok((to_standard_output(client, &progress).await?, None));
         }
-        let mut file = PartialBackup::create(&destination).map_err(file_error)?;
+        let mut file =
+            PartialBackup::create(&destination).map_err(file_error)?.overwriting(overwrite);
         let saved =
             download(client, &progress, |data| file.append(data).map_err(file_error)).await?;
         let Verified { checksum, .. } = file.finish(&progress).map_err(file_error)?;

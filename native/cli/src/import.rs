@@ -31,6 +31,9 @@ pub(super) struct ImportArgs {
     /// Keep the file even if etcd has accepted writes that it lacks
     #[arg(long)]
     discard_newer: bool,
+    /// Replace FILE even if it is a backup of raft-kv or of a later revision
+    #[arg(long)]
+    overwrite: bool,
     /// The backup file to write
     file: PathBuf,
 }
@@ -45,7 +48,8 @@ pub(super) async fn run(
     let progress = Progress::new(!output.json);
     let download = async {
         let explain = |status| etcd::explain(&status);
-        let mut file = PartialBackup::create(&args.file).map_err(file_error)?;
+        let mut file =
+            PartialBackup::create(&args.file).map_err(file_error)?.overwriting(args.overwrite);
         let (mut next, mut stream) = etcd.snapshot().await.map_err(explain)?;
         let mut received = 0;
         // etcd does not count the checksum among the remaining bytes, so 0 is not the end.

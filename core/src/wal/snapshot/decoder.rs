@@ -82,6 +82,12 @@ impl Decoder {
         Self { skips_data: true, ..Self::default() }
     }
 
+    /// Where the snapshot lies in the log, once the first part is decoded. No checksum has
+    /// confirmed it.
+    pub fn meta(&self) -> Option<&SnapshotMeta> {
+        self.decoded.as_ref().map(|decoded| &decoded.meta)
+    }
+
     /// The store's cluster version, once the first part is decoded. No checksum has confirmed it.
     pub fn cluster_version(&self) -> Option<u32> {
         self.decoded.as_ref().map(|decoded| decoded.store.settings().cluster_version)

@@ -1,7 +1,9 @@
 //! The backup file format: a header, a [snapshot](raft_kv_core::wal::snapshot), padding and a
 //! SHA-256. `docs/formats.md` specifies the bytes.
 
-use super::{BLOCK_BYTES, CHECKSUM_BYTES, CHUNK_BYTES, Content, Failure, FormatError, read_chunks};
+use super::{
+    BLOCK_BYTES, CHECKSUM_BYTES, CHUNK_BYTES, Content, Failure, FormatError, Origin, read_chunks,
+};
 use crate::content::{Backup, Source};
 use crate::progress::Progress;
 use crate::scratch::Scratch;
@@ -89,6 +91,21 @@ pub(super) fn decode(
     })?;
     let snapshot = decoder.finish().map_err(|_| FormatError::Unsupported)?;
     Backup::of(header, snapshot).ok_or(FormatError::Unsupported)
+}
+
+/// Reads the origin from the start of a file that is not verified. `None` if that has none.
+pub(super) fn origin(file: &mut (impl Read + Seek)) -> Option<Origin> {
+    BackupHeader::decode(&read_header(file).ok()?)?;
+    let (mut decoder, mut buffer) = (Decoder::default(), [0; BLOCK_BYTES as usize]);
+    while decoder.meta().is_none() {
+        let length = file.read(&mut buffer).ok().filter(|length| *length > 0)?;
+        // A small snapshot may end within this block, and be followed by the padding.
+        if decoder.push(&buffer[..length]).is_err() {
+            break;
+        }
+    }
+    let cluster = decoder.meta()?.configuration.cluster_incarnation;
+    Some(Origin { cluster, revision: decoder.store_mut()?.revision() })
 }
 
 impl Backup {
