@@ -60,6 +60,8 @@ archiver:
   # A Secret with the AWS_* variables, or a service account with access. A restore uses them too.
   secret: ""
   serviceAccountName: ""
+  # A Secret whose key `ca.crt` is the private CA of the S3 service, if it has one.
+  caSecret: ""
   # The public keys from age-keygen for which the archive is encrypted.
   recipients: []
   # Further flags of `raft-cli backup --follow`, such as --retention=30d.

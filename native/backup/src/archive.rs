@@ -18,6 +18,7 @@ mod changes;
 mod envelope;
 mod follow;
 mod full;
+mod listing;
 mod name;
 mod replay;
 mod retention;
@@ -81,6 +82,14 @@ impl Archive {
     /// The URL or those settings are invalid.
     pub fn open(url: &str, keys: Keys) -> Result<Self, BackupError> {
         Ok(Self { bucket: Bucket::open(url)?, keys: Arc::new(keys) })
+    }
+
+    /// Makes reads wait for up to five minutes while S3 is down or throttles them. `report` is told
+    /// when such a wait begins.
+    #[must_use]
+    pub fn patient(mut self, report: fn(&BackupError)) -> Self {
+        self.bucket.on_outage = Some(report);
+        self
     }
 
     /// Creates the archive for the cluster of `lineage`, or checks that it may write to it.

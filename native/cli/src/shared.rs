@@ -94,7 +94,11 @@ impl ArchiveArgs {
     /// # Errors
     /// The URL or the identity is invalid.
     pub fn open(&self, url: &str) -> Result<Archive, BackupError> {
-        Archive::open(url, Keys::for_reading(self.identity.as_deref())?)
+        let archive = Archive::open(url, Keys::for_reading(self.identity.as_deref())?)?;
+        Ok(archive.patient(|error| {
+            use std::io::Write as _;
+            let _ = writeln!(std::io::stderr(), "warning: retrying for 5 minutes: {error}");
+        }))
     }
 }
 

@@ -42,12 +42,22 @@ spec:
               value: {{ include "raft-kv.addresses" (list . .Values.replicas) }}
             - name: RAFT_CERTS_DIR
               value: /etc/raft-kv/root
+            {{- if .Values.archiver.caSecret }}
+            - {name: AWS_CA_BUNDLE, value: /etc/raft-kv/bucket/ca.crt}
+            {{- end }}
           resources: {{ toJson .Values.archiver.resources }}
           volumeMounts:
             # A compressed full backup waits here for its upload.
             - {name: tmp, mountPath: /tmp}
             - {name: root, mountPath: /etc/raft-kv/root, readOnly: true}
+            {{- if .Values.archiver.caSecret }}
+            - {name: bucket, mountPath: /etc/raft-kv/bucket, readOnly: true}
+            {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
+        {{- with .Values.archiver.caSecret }}
+        - name: bucket
+          secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+        {{- end }}
         {{- include "raft-kv.rootVolume" . | nindent 8 }}
 {{- end }}

@@ -18,6 +18,9 @@ containers:
     env:
       - name: RAFT_KV_ID
         value: {{ quote .id }}
+      {{- if $values.archiver.caSecret }}
+      - {name: AWS_CA_BUNDLE, value: /etc/raft-kv/bucket/ca.crt}
+      {{- end }}
       {{- include "raft-kv.dataEnv" .root | nindent 6 }}
       {{- if .subcommand }}
       {{- include "raft-kv.permitEnv" (list .root .subcommand) | nindent 6 }}
@@ -26,6 +29,9 @@ containers:
     volumeMounts:
       - {name: data, mountPath: /var/lib/raft-kv}
       - {name: tmp, mountPath: /tmp}
+      {{- if $values.archiver.caSecret }}
+      - {name: bucket, mountPath: /etc/raft-kv/bucket, readOnly: true}
+      {{- end }}
       {{- if $values.restore.identitySecret }}
       - {name: identity, mountPath: /etc/raft-kv/archive, readOnly: true}
       {{- end }}
@@ -33,6 +39,10 @@ volumes:
   - name: data
     persistentVolumeClaim: {claimName: data-{{ include "raft-kv.name" .root }}-{{ .id }}}
   - {name: tmp, emptyDir: {}}
+  {{- with $values.archiver.caSecret }}
+  - name: bucket
+    secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+  {{- end }}
   {{- with $values.restore.identitySecret }}
   - name: identity
     secret: {secretName: {{ quote . }}, defaultMode: 0440}

@@ -1,55 +1,38 @@
 //! Stores objects under a URL, through the `object_store` crate.
 
+mod failure;
+mod s3;
+
 use crate::archive::envelope::OBJECT_BYTES_MAX;
 use crate::error::{BackupError, ErrorKind};
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use object_store::aws::AmazonS3Builder;
-use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
+use failure::{Cause, describe};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{
-    ClientOptions, Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload,
-    RetryConfig,
-};
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload};
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;
-use std::fs::{DirBuilder, File};
+use s3::SILENCE_TIMEOUT;
+use std::fs::{self, DirBuilder, File};
+use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use url::Url;
 
-/// How often and for how long one request is retried. The archiver repeats failed ones for ever.
-const RETRIES_MAX: usize = 4;
-const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
-
-/// A request fails if no byte of its response arrives for this long.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// For how long a [patient](crate::archive::Archive::patient) reader repeats a request, and the
+/// pause between its attempts.
+const PATIENCE: Duration = Duration::from_mins(5);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The HTTP client does not report the progress of an upload. TCP ends one whose bytes stop moving.
 /// Against a server that takes them and never responds, an upload gets the time that it would need
 /// at this rate, which is 64 kbit/s.
 const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 8_000;
-
-/// Replaces the library's timeout for a whole request, which no large object meets on a slow link.
-#[derive(Debug)]
-enum Connector {
-    Uploads,
-    Others,
-}
-
-impl HttpConnector for Connector {
-    fn connect(&self, options: &ClientOptions) -> Result<HttpClient, Error> {
-        let options = options.clone().with_timeout_disabled();
-        // The read timeout would run from the first byte of an upload.
-        ReqwestConnector::default().connect(&match self {
-            Self::Uploads => options,
-            Self::Others => options.with_read_timeout(SILENCE_TIMEOUT),
-        })
-    }
-}
 
 /// A prefix in S3, or a directory. Clones share the connections.
 #[derive(Clone, Debug)]
@@ -60,6 +43,15 @@ pub(crate) struct Bucket {
     uploads: Arc<dyn ObjectStore>,
     prefix: Path,
     directory: Option<PathBuf>,
+    /// If set, reads wait for the end of an outage, and report its start to this.
+    pub(crate) on_outage: Option<fn(&BackupError)>,
+    health: Arc<Health>,
+}
+
+#[derive(Debug, Default)]
+struct Health {
+    has_answered: AtomicBool,
+    is_out: AtomicBool,
 }
 
 /// An object in a listing.
@@ -93,30 +85,13 @@ impl Bucket {
                 ([store.clone(), store], Some(directory))
             }
             "s3" => {
-                raft_kv_net::tls::install_provider();
-                let retry = RetryConfig {
-                    max_retries: RETRIES_MAX,
-                    retry_timeout: RETRY_TIME_MAX,
-                    ..RetryConfig::default()
-                };
-                let s3 = AmazonS3Builder::from_env().with_url(text).with_retry(retry);
-                let both =
-                    s3.clone().with_http_connector(Connector::Others).build().and_then(|it| {
-                        let s3 = s3.with_credentials(it.credentials().clone());
-                        Ok((it, s3.with_http_connector(Connector::Uploads).build()?))
-                    });
-                let (store, uploads) = both.map_err(|error| {
-                    ErrorKind::Storage.because(format!(
-                        "cannot set up the client for {text} ({}); check the bucket's name, the \
-                         AWS_* variables, and that the system's CA certificates are installed",
-                        cause(&error)
-                    ))
-                })?;
+                let [store, uploads] = s3::clients(text)?;
                 ([Arc::new(store), Arc::new(uploads)], None)
             }
             _ => return Err(invalid(&"its scheme is unknown")),
         };
-        Ok(Self { url: text.trim_end_matches('/').to_owned(), store, uploads, prefix, directory })
+        let (url, health) = (text.trim_end_matches('/').to_owned(), Arc::default());
+        Ok(Self { url, store, uploads, prefix, directory, on_outage: None, health })
     }
 
     /// Creates the directory, if this is one and it is missing.
@@ -174,62 +149,86 @@ impl Bucket {
     /// Reads an object, or returns `None` if it does not exist. One that is too large to be ours is
     /// returned as empty.
     pub(crate) async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, BackupError> {
-        let read = async {
-            let object = self.store.get(&self.path(name)).await?;
-            if object.meta.size > OBJECT_BYTES_MAX as u64 {
-                return Ok(Vec::new());
+        let mut attempts = self.attempts("read");
+        loop {
+            let read = async {
+                let object = self.store.get(&self.path(name)).await?;
+                if object.meta.size > OBJECT_BYTES_MAX as u64 {
+                    return Ok(Vec::new());
+                }
+                object.bytes().await.map(Vec::from)
+            };
+            if let Some(found) = attempts.judge(found(read.await)).await? {
+                return Ok(found);
             }
-            object.bytes().await.map(Vec::from)
-        };
-        match read.await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(self.error("read", &error)),
+        }
+    }
+
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool, BackupError> {
+        let mut attempts = self.attempts("read");
+        loop {
+            if let Some(it) = attempts.judge(found(self.store.head(&self.path(name)).await)).await?
+            {
+                return Ok(it.is_some());
+            }
         }
     }
 
     /// The names of the folders at the top. It fails if the bucket does not exist.
     pub(crate) async fn folders(&self) -> Result<Vec<String>, BackupError> {
-        let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
-        let folders = listed.map_err(|error| self.error("list", &error))?.common_prefixes;
-        Ok(folders.iter().filter_map(Path::filename).map(str::to_owned).collect())
-    }
-
-    pub(crate) async fn exists(&self, name: &str) -> Result<bool, BackupError> {
-        match self.store.head(&self.path(name)).await {
-            Ok(_) => Ok(true),
-            Err(Error::NotFound { .. }) => Ok(false),
-            Err(error) => Err(self.error("read", &error)),
+        if let Some(directory) = &self.directory {
+            // The library fails on any name that would not suit S3.
+            let names = fs::read_dir(directory).and_then(|entries| {
+                entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+            });
+            return match names {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+                names => names.map_err(|error| self.error("list", &error)),
+            };
+        }
+        let mut attempts = self.attempts("list");
+        loop {
+            let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
+            if let Some(listed) = attempts.judge(listed).await? {
+                let names = listed.common_prefixes.iter().filter_map(Path::filename);
+                return Ok(names.map(str::to_owned).collect());
+            }
         }
     }
 
-    /// Lists all objects, in no particular order.
-    pub(crate) async fn list(&self) -> Result<Vec<Listed>, BackupError> {
-        self.collect(self.store.list(Some(&self.prefix))).await
-    }
-
-    /// Lists the objects in the folder of `first` whose names come after it.
+    /// Lists the objects in the folder of `first` whose names come after it, in any order.
     pub(crate) async fn list_after(&self, first: &str) -> Result<Vec<Listed>, BackupError> {
         let folder = self.path(first.rsplit_once('/').unwrap_or_default().0);
-        self.collect(self.store.list_with_offset(Some(&folder), &self.path(first))).await
+        let (mut objects, mut last) = (Vec::new(), self.path(first));
+        let mut attempts = self.attempts("list");
+        loop {
+            // Only requests to S3 are repeated, and that lists in the order of the names.
+            let mut rest = self.store.list_with_offset(Some(&folder), &last);
+            while let Some(next) = attempts.judge(rest.try_next().await).await? {
+                let Some(object) = next else { return Ok(objects) };
+                objects.push(self.listed(&object));
+                last = object.location;
+            }
+        }
     }
 
-    async fn collect(
-        &self,
-        objects: impl Stream<Item = Result<ObjectMeta, Error>>,
-    ) -> Result<Vec<Listed>, BackupError> {
-        let listed = objects.map_ok(|object| {
-            let name = &object.location.as_ref()[self.prefix.as_ref().len()..];
-            let micros = object.last_modified.timestamp_micros().try_into().unwrap_or(0);
-            let name = name.trim_start_matches('/').to_owned();
-            Listed { name, bytes: object.size, stored_at: UnixTime(micros) }
-        });
-        listed.try_collect().await.map_err(|error| self.error("list", &error))
+    fn listed(&self, object: &ObjectMeta) -> Listed {
+        let name = &object.location.as_ref()[self.prefix.as_ref().len()..];
+        let micros = object.last_modified.timestamp_micros().try_into().unwrap_or(0);
+        let name = name.trim_start_matches('/').to_owned();
+        Listed { name, bytes: object.size, stored_at: UnixTime(micros) }
+    }
+
+    fn attempts(&self, action: &'static str) -> Attempts<'_> {
+        Attempts { bucket: self, action, failing_since: None }
     }
 
     /// Deletes objects, in no particular order. Another archiver may have deleted some already.
-    pub(crate) async fn delete(&self, objects: &[&Listed]) -> Result<(), BackupError> {
-        let paths: Vec<_> = objects.iter().map(|object| Ok(self.path(&object.name))).collect();
+    pub(crate) async fn delete(
+        &self,
+        names: impl Iterator<Item = &String>,
+    ) -> Result<(), BackupError> {
+        let paths: Vec<_> = names.map(|name| Ok(self.path(name))).collect();
         let mut results = self.store.delete_stream(stream::iter(paths).boxed());
         while let Some(result) = results.next().await {
             match result {
@@ -240,27 +239,53 @@ impl Bucket {
         Ok(())
     }
 
-    fn error(&self, action: &str, error: &dyn std::error::Error) -> BackupError {
+    fn error(&self, action: &str, error: &(dyn std::error::Error + 'static)) -> BackupError {
         let advice = match self.directory {
             Some(_) => "check the directory's permissions and free space",
-            None => {
-                "check that the bucket exists, and AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, \
-                 AWS_REGION, AWS_ENDPOINT_URL and, for an http endpoint, AWS_ALLOW_HTTP=true"
-            }
+            None => Cause::of(error).advice(),
         };
-        let (url, cause) = (&self.url, cause(error));
+        let (url, cause) = (&self.url, describe(error));
         ErrorKind::Storage.because(format!("cannot {action} {url} ({cause}); {advice}"))
     }
 }
 
-/// The innermost cause, which is the most specific. Of an XML response from S3, only the message.
-fn cause(error: &dyn std::error::Error) -> String {
-    let last = std::iter::successors(Some(error), |error| error.source()).last();
-    let text = last.unwrap_or(error).to_string();
-    let message = text.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
-    message
-        .map_or(&text[..], |(message, _)| message)
-        .split_whitespace()
-        .collect::<Vec<_>>()
-        .join(" ")
+/// Turns the error for an object that does not exist into `None`.
+fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::NotFound { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The attempts at one request.
+struct Attempts<'a> {
+    bucket: &'a Bucket,
+    action: &'static str,
+    failing_since: Option<Instant>,
+}
+
+impl Attempts<'_> {
+    /// Passes on the result of an attempt, or returns `None` when it is time for another.
+    async fn judge<T>(&mut self, result: Result<T, Error>) -> Result<Option<T>, BackupError> {
+        let Bucket { health, on_outage, directory, .. } = self.bucket;
+        let error = match result {
+            Ok(value) => {
+                health.has_answered.store(true, Relaxed);
+                health.is_out.store(false, Relaxed);
+                self.failing_since = None;
+                return Ok(Some(value));
+            }
+            Err(error) => error,
+        };
+        let may_pass = directory.is_none()
+            && Cause::of(&error).may_pass(health.has_answered.load(Relaxed))
+            && self.failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE;
+        let error = self.bucket.error(self.action, &error);
+        let Some(report) = on_outage.filter(|_| may_pass) else { return Err(error) };
+        if !health.is_out.swap(true, Relaxed) {
+            report(&error);
+        }
+        sleep(RETRY_DELAY).await;
+        Ok(None)
+    }
 }

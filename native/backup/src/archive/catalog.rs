@@ -1,6 +1,5 @@
 //! Works out from a listing what an archive can restore.
 
-use crate::archive::Archive;
 use crate::archive::bucket::Listed;
 use crate::archive::name::{self, Kind, TimelineId};
 use crate::error::{BackupError, ErrorKind};
@@ -25,11 +24,13 @@ pub(crate) struct Timeline {
     pub(crate) hashes: BTreeMap<(Index, u32), Listed>,
     pub(crate) alive_markers: BTreeMap<UnixTime, Listed>,
     /// The last entry that an archiver is known to have reached, even if its object is gone.
-    last_index: Index,
+    pub(crate) last_index: Index,
     /// The last state that any object is about.
     pub(crate) newest: Point,
-    /// What was wrong with the objects that were [discarded](Timeline::discard).
-    pub(crate) faults: Vec<String>,
+    /// The full backup before which the log has not been listed, or the default.
+    pub(crate) listed_from: Point,
+    /// The names of the objects that were [discarded](Timeline::discard), and what was wrong.
+    pub(crate) discarded: Vec<(String, String)>,
 }
 
 /// A full backup, whose parts may not all exist.
@@ -141,8 +142,33 @@ impl Timeline {
             alive_markers: BTreeMap::new(),
             last_index: Index(0),
             newest: Point::default(),
-            faults: Vec::new(),
+            listed_from: Point::default(),
+            discarded: Vec::new(),
         }
+    }
+
+    /// Adds those of `objects` that are part of an archive, unless they lie beyond `horizon`.
+    pub(crate) fn extend(&mut self, objects: Vec<Listed>, horizon: Index) {
+        for object in objects {
+            match name::parse(&object.name) {
+                Some((_, Kind::Segment { after, .. })) if after >= horizon => {}
+                Some((_, Kind::Gap { resumed: index } | Kind::Hash { index, .. }))
+                    if index > horizon => {}
+                Some((_, kind)) => self.add(kind, object),
+                None => {}
+            }
+        }
+        self.segments.sort_by_key(|segment| (segment.after, segment.end));
+    }
+
+    /// Whether the older part of the log has not been listed.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.listed_from.index > Index(0)
+    }
+
+    /// What was wrong with the objects that were discarded.
+    pub(crate) fn faults(&self) -> impl DoubleEndedIterator<Item = String> {
+        self.discarded.iter().map(|(_, fault)| fault.clone())
     }
 
     fn add(&mut self, kind: Kind, object: Listed) {
@@ -176,10 +202,10 @@ impl Timeline {
     }
 
     /// Goes on as if the object `name` did not exist, because of `fault`.
-    pub(crate) fn discard(&mut self, name: &str, fault: String) {
+    pub(crate) fn discard(&mut self, name: String, fault: String) {
         self.segments.retain(|segment| segment.object.name != name);
         self.fulls.values_mut().for_each(|full| full.parts.retain(|_, part| part.name != name));
-        self.faults.push(fault);
+        self.discarded.push((name, fault));
     }
 
     /// The complete full backups, oldest first.
@@ -237,6 +263,7 @@ impl Timeline {
             .collect();
         // Retention may be deleting what precedes the first full backup.
         let mut reached = self.complete_fulls().next().map_or(Index(u64::MAX), |it| it.point.index);
+        reached = reached.max(self.listed_from.index);
         for &StoredSegment { after, end, .. } in &self.segments {
             if after > reached && !self.gaps.contains_key(&after) {
                 faults.push(format!("the log entries {} to {after} are missing", reached.next()));
@@ -301,17 +328,9 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    pub(crate) fn of(objects: Vec<Listed>) -> Self {
-        let mut timelines = BTreeMap::new();
-        for object in objects {
-            if let Some((id, kind)) = name::parse(&object.name) {
-                timelines.entry(id).or_insert_with(|| Timeline::new(id)).add(kind, object);
-            }
-        }
-        let mut timelines: Vec<Timeline> = timelines.into_values().collect();
-        for timeline in &mut timelines {
-            timeline.segments.sort_by_key(|segment| (segment.after, segment.end));
-        }
+    pub(crate) fn new(mut timelines: Vec<Timeline>) -> Self {
+        timelines.retain(|timeline| timeline.objects().next().is_some());
+        timelines.sort_by_key(|timeline| timeline.id);
         timelines.sort_by_key(Timeline::started_at);
         Self { timelines }
     }
@@ -400,45 +419,4 @@ pub(crate) fn nearest(timeline: &Timeline, until: Option<Moment>) -> Option<(u64
         (found.abs_diff(wanted), point)
     };
     ends.map(distance).min()
-}
-
-impl Archive {
-    /// Lists the archive, which may be empty.
-    pub(crate) async fn catalog(&self) -> Result<Catalog, BackupError> {
-        Ok(Catalog::of(self.bucket.list().await?))
-    }
-
-    /// Lists an archive that must have a backup, or only its `timeline` of that name.
-    pub(crate) async fn existing_catalog(
-        &self,
-        timeline: Option<&str>,
-    ) -> Result<(Catalog, Revision), BackupError> {
-        let (mut catalog, url) = (self.catalog().await?, &self.bucket.url);
-        self.descriptor().await?;
-        let highest_revision = catalog.highest_revision();
-        // An archiver may have stopped before it had stored anything of a cluster's state.
-        catalog.timelines.retain(|it| it.newest != Point::default());
-        if catalog.timelines.is_empty() {
-            let message = format!("there is no backup at {url}; check the URL");
-            return Err(ErrorKind::NotRestorable.because(message));
-        }
-        catalog.timelines.retain(|it| timeline.is_none_or(|name| it.id.to_string() == name));
-        if catalog.timelines.is_empty() {
-            let message = format!("{url} has no such timeline; raft-kv inspect {url} lists them");
-            return Err(ErrorKind::Usage.because(message));
-        }
-        Ok((catalog, highest_revision))
-    }
-
-    /// Describes all timelines, oldest first, or only the one of this name. It reads no content.
-    ///
-    /// # Errors
-    /// The archive cannot be listed, or has no backup.
-    pub async fn inspect(
-        &self,
-        timeline: Option<&str>,
-    ) -> Result<Vec<TimelineSummary>, BackupError> {
-        let (catalog, _) = self.existing_catalog(timeline).await?;
-        Ok(catalog.timelines.iter().map(Timeline::summary).collect())
-    }
 }

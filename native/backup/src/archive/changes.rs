@@ -2,11 +2,12 @@
 
 use crate::archive::Archive;
 use crate::archive::catalog::{Timeline, describe};
+use crate::archive::listing::Scope;
 use crate::archive::replay::{Cursor, Failure};
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
 use raft_kv_core::api::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_kv_core::archive::Lineage;
+use raft_kv_core::archive::{Lineage, Point};
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::Revision;
 
@@ -37,14 +38,19 @@ impl Archive {
         lineage: Lineage,
         chosen: Option<&str>,
     ) -> Result<String, BackupError> {
-        let ((catalog, _), url) = (self.existing_catalog(chosen).await?, &self.bucket.url);
+        let (ids, url) = (self.select(self.timeline_ids().await?, chosen).await?, &self.bucket.url);
         if self.descriptor().await?.is_some_and(|it| it.first_cluster != lineage.first_cluster) {
             return Err(ErrorKind::Foreign.because(format!(
                 "{url} is the archive of another cluster; check the URL, or add --other-cluster"
             )));
         }
-        let ids = catalog.timelines.iter().map(|timeline| timeline.id);
-        let latest = ids.filter(|id| chosen.is_some() || id.cluster == lineage.cluster).max();
+        let mut latest = None;
+        for id in ids.into_iter().filter(|id| chosen.is_some() || id.cluster == lineage.cluster) {
+            // An archiver may have stopped before it had stored anything of a cluster's state.
+            if self.timeline(id, Scope::From(None)).await?.newest != Point::default() {
+                latest = latest.max(Some(id));
+            }
+        }
         latest.map(|id| id.to_string()).ok_or_else(|| {
             ErrorKind::NotRestorable.because(format!(
                 "{url} has only the timelines of related clusters; list them with raft-kv inspect, \
@@ -62,7 +68,7 @@ impl Archive {
         timeline: Option<&str>,
         since: Option<Moment>,
     ) -> Result<Changes, BackupError> {
-        let (timeline, warnings) = self.existing_catalog(timeline).await?.0.take(since)?;
+        let (timeline, warnings, _) = self.find(timeline, since).await?;
         Ok(Changes { archive: self.clone(), timeline, cursor: None, warnings })
     }
 }
@@ -88,16 +94,18 @@ impl Changes {
         query: &ChangeQuery,
         progress: &Progress,
     ) -> Result<Result<ChangePage, Gap>, BackupError> {
-        if since >= self.timeline.newest.revision {
-            // The archiver may have gone on since the listing.
-            self.timeline = self.archive.changes(Some(&self.timeline()), None).await?.timeline;
+        // The archiver may have gone on since the listing.
+        if !(self.timeline.listed_from.revision..self.timeline.newest.revision).contains(&since) {
+            let scope = Scope::From(Some(Moment::Revision(since)));
+            self.archive.list_again(&mut self.timeline, scope).await?;
         }
         loop {
+            let known = self.timeline.discarded.len();
             match self.try_page(since.max(Revision(1)), query.clone(), progress).await {
                 Ok(page) => return Ok(page),
-                Err(failure) => failure.discard_from(&mut self.timeline)?,
+                Err(failure) => self.archive.recover(failure, &mut self.timeline).await?,
             }
-            self.warnings.extend(self.timeline.faults.last().cloned());
+            self.warnings.extend(self.timeline.faults().skip(known));
         }
     }
 

@@ -5,19 +5,23 @@
 //! archiver fall behind the log. It keeps no state outside the archive.
 
 mod backlog;
+mod merger;
 
 use crate::archive::Archive;
-use crate::archive::catalog::{Catalog, Timeline, describe};
+use crate::archive::catalog::{Timeline, describe};
 use crate::archive::envelope::is_encrypted;
 use crate::archive::full::{Saved, new_spool_file};
+use crate::archive::listing::Scope;
 use crate::archive::name::{Kind, TimelineId};
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
 use backlog::{Backlog, Upload};
+use merger::Run;
 use object_store::PutPayload;
 use raft_kv_client::{Client, ClientError, Error};
-use raft_kv_core::archive::{Lineage, LogPage, Point};
+use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
 use raft_kv_core::id::{Incarnation, Index};
+use raft_kv_core::request::{Request, Status};
 use raft_kv_net::clock::wall_time;
 use serde::Serialize;
 use std::cell::RefCell;
@@ -40,6 +44,9 @@ const FULL_RETRY_FACTOR: u32 = 30;
 /// How often the archive is checked for deletions and for new timelines.
 const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How often the archiver asks who the members are.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(2);
+
 /// How long a new cluster may take to get its lineage.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -55,7 +62,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The settings of an archiver.
 #[derive(Clone, Debug)]
 pub struct FollowOptions {
-    /// The `host:port` of the nodes.
+    /// The `host:port` of some nodes. The archiver learns those of the others.
     pub addresses: Vec<String>,
     /// How to connect to them. The user needs the role `root`. After a change, such as a renewed
     /// certificate, the archiver connects again.
@@ -186,11 +193,11 @@ impl Archive {
         // Wrong settings should be an error, and not a warning every minute.
         self.bucket.test().await?;
         new_spool_file()?;
-        let mut connect = options.connect.clone();
+        let (mut connect, mut addresses) = (options.connect.clone(), options.addresses.clone());
         loop {
             connect.mark_unchanged();
             let start = retry(report, RETRY_DELAY_MAX, async || {
-                Follower::start(self, options, report, forked).await
+                Follower::start(self, options, &addresses, report, forked).await
             });
             let follower = tokio::select! {
                 follower = start => follower,
@@ -198,7 +205,11 @@ impl Archive {
                 Ok(()) = connect.changed() => continue,
             };
             let interruption = match follower {
-                Ok(follower) => match follower.run(&mut stop, &mut connect).await {
+                Ok(follower) => match follower
+                    .run(&mut stop, &mut connect)
+                    .await
+                    .inspect_err(|_| addresses = follower.client.addresses())
+                {
                     Ok(()) => return Ok(()),
                     Err(Interruption::Forked) => {
                         forked = Some(follower.timeline);
@@ -234,7 +245,7 @@ impl Archive {
     ) -> Result<(Lineage, Timeline), BackupError> {
         let lineage = lineage_of(client).await?;
         self.claim(lineage).await?;
-        let timelines = self.catalog().await?.timelines;
+        let timelines = self.catalog(Scope::From(None)).await?.timelines;
         let mut objects = timelines.iter().flat_map(Timeline::objects);
         if !self.keys.encrypts() && objects.any(|object| is_encrypted(&object.name)) {
             let message =
@@ -322,10 +333,11 @@ impl<'a> Follower<'a> {
     async fn start(
         archive: &'a Archive,
         options: &'a FollowOptions,
+        addresses: &[String],
         report: &'a dyn Fn(Event),
         forked: Option<TimelineId>,
     ) -> Result<Self, BackupError> {
-        let client = options.client(options.addresses.clone());
+        let client = options.client(addresses.to_vec());
         let (lineage, mut timeline) = archive.join(&client, forked).await?;
         // New recipients need a full backup that they can read.
         let extension = archive.keys.extension();
@@ -351,7 +363,8 @@ impl<'a> Follower<'a> {
                 self.upload(),
                 self.make_fulls(),
                 self.record(),
-                self.watch_archive()
+                self.watch_archive(),
+                self.follow_members()
             )
         };
         let reconnect = async {
@@ -442,7 +455,7 @@ impl<'a> Follower<'a> {
     /// asked before the entries count as lost.
     async fn find_page(&self, last: Point) -> Result<LogPage, ClientError> {
         let page = read_page(&self.client, last.index).await?;
-        for address in self.options.addresses.iter().filter(|_| page.segment.is_none()) {
+        for address in self.client.addresses().iter().filter(|_| page.segment.is_none()) {
             let client = self.options.client(vec![address.clone()]).with_timeout(RETRY_DELAY_MAX);
             let other = read_page(&client, last.index).await;
             if let Some(other) =
@@ -456,7 +469,7 @@ impl<'a> Follower<'a> {
 
     /// Stores the backlog in order, so that a crash leaves no hole.
     async fn upload(&self) -> Result<Infallible, Interruption> {
-        let mut last_term = None;
+        let (mut last_term, mut run) = (None, Run::default());
         loop {
             let upload = self.backlog.borrow_mut().next_upload(Instant::now());
             let term = match &upload {
@@ -469,21 +482,33 @@ impl<'a> Follower<'a> {
             {
                 self.check_timeline().await?;
             }
-            let (name, bytes) = match upload {
-                None => {
-                    sleep(POLL_INTERVAL / 4).await;
-                    continue;
+            match upload {
+                None => sleep(POLL_INTERVAL / 4).await,
+                Some(Upload::Marker(kind)) => {
+                    self.put(&self.timeline.stem(kind), PutPayload::new()).await?;
+                    self.backlog.borrow_mut().on_uploaded(0);
                 }
-                Some(Upload::Marker(kind)) => (self.timeline.stem(kind), Vec::new()),
                 Some(Upload::Segment(segment)) => {
-                    let kind = Kind::Segment { after: segment.after(), end: segment.end };
-                    self.archive.seal(self.timeline.stem(kind), segment.encode()).await
+                    let (name, bytes) = self.put_segment(&segment).await?;
+                    self.backlog.borrow_mut().on_uploaded(bytes);
+                    if let Some(Run { joined, names, .. }) = run.push(segment, name) {
+                        self.put_segment(&joined).await?;
+                        // What is left over does no harm, and the retention reports a bucket that
+                        // forbids deletes.
+                        let _ = self.archive.bucket.delete(names.iter()).await;
+                    }
                 }
-            };
-            let length = bytes.len() as u64;
-            self.put(&name, bytes.into()).await?;
-            self.backlog.borrow_mut().on_uploaded(length);
+            }
         }
+    }
+
+    /// Stores a segment, and returns its name and its stored size.
+    async fn put_segment(&self, segment: &Segment) -> Result<(String, u64), Interruption> {
+        let kind = Kind::Segment { after: segment.after(), end: segment.end };
+        let (name, bytes) = self.archive.seal(self.timeline.stem(kind), segment.encode()).await;
+        let length = bytes.len() as u64;
+        self.put(&name, bytes.into()).await?;
+        Ok((name, length))
     }
 
     /// Checks that the cluster's log also continues what other archivers have stored. It may not
@@ -494,14 +519,17 @@ impl<'a> Follower<'a> {
         let has_forked = async || {
             let mut later = bucket.list_after(&format!("{id}/log/{index:012}")).await?;
             later.extend(bucket.list_after(&format!("{id}/full/{index:012}")).await?);
-            let last = Catalog::of(later).timelines.pop().map(|timeline| timeline.newest);
+            let mut timeline = Timeline::new(id);
+            timeline.extend(later, Index(u64::MAX));
+            let last = timeline.newest;
             let is_branch = |it: TimelineId| it.cluster == id.cluster && it.branch > id.branch;
-            if bucket.folders().await?.iter().filter_map(|it| TimelineId::parse(it)).any(is_branch)
-            {
+            if self.archive.timeline_ids().await?.into_iter().any(is_branch) {
                 return Ok(true);
             }
             // An outage of the cluster must not keep its last writes out of the archive.
-            let Some(last) = last.filter(|last| last.index.0 > index) else { return Ok(false) };
+            if last.index.0 <= index {
+                return Ok(false);
+            }
             let page = read_page(&self.client, last.index).await;
             Ok(page.is_ok_and(|page| page.lineage == self.lineage && page.contradicts(last)))
         };
@@ -513,8 +541,7 @@ impl<'a> Follower<'a> {
     async fn watch_archive(&self) -> Result<Infallible, Interruption> {
         let (bucket, mut known) = (&self.archive.bucket, vec![self.timeline]);
         loop {
-            let folders = self.retry(async || bucket.folders().await).await?;
-            let timelines: Vec<_> = folders.iter().filter_map(|it| TimelineId::parse(it)).collect();
+            let timelines = self.retry(async || self.archive.timeline_ids().await).await?;
             let time = wall_time();
             if timelines.iter().any(|timeline| !known.contains(timeline))
                 && self.is_connected().await
@@ -531,6 +558,19 @@ impl<'a> Follower<'a> {
                 return Err(Interruption::Replaced);
             }
             sleep(WATCH_INTERVAL).await;
+        }
+    }
+
+    /// Learns the members' addresses, since all that it was given may be replaced in time.
+    async fn follow_members(&self) -> Result<Infallible, Interruption> {
+        loop {
+            if let Ok(Status { configuration, .. }) = self.client.call(Request::Status).await
+                && configuration.cluster_incarnation == self.lineage.cluster
+            {
+                let addresses = configuration.client_addresses().map(|(_, it)| it.to_owned());
+                self.client.add_addresses(&Vec::from_iter(addresses));
+            }
+            sleep(MEMBERS_INTERVAL).await;
         }
     }
 

@@ -5,6 +5,8 @@ use crate::archive::bucket::Listed;
 use crate::archive::catalog::{Chain, StoredSegment, Timeline, describe, is_after, nearest};
 use crate::archive::envelope::Unreadable;
 use crate::archive::full::spill_error;
+use crate::archive::listing::Scope;
+use crate::archive::name;
 use crate::content::Backup;
 use crate::error::{BackupError, ErrorKind};
 use crate::format::Checksum;
@@ -13,7 +15,7 @@ use crate::scratch::Scratch;
 use futures_util::{Stream, StreamExt as _, stream};
 use raft_kv_core::api::Moment;
 use raft_kv_core::archive::{BackupHeader, Point, Replay, Segment, Stop};
-use raft_kv_core::id::Revision;
+use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::Entry;
 use raft_kv_core::time::UnixTime;
 use raft_kv_core::wal::ReplayError;
@@ -66,13 +68,13 @@ impl Failure {
         Self::Object { name: object.name.clone(), fault: format!("{} {fault}", object.name) }
     }
 
-    /// Removes the object from `timeline`, so that the caller can look for another way.
-    pub(crate) fn discard_from(self, timeline: &mut Timeline) -> Result<(), BackupError> {
+    /// The name of the useless object and its fault.
+    ///
+    /// # Errors
+    /// No other object could help.
+    pub(crate) fn into_fault(self) -> Result<(String, String), BackupError> {
         match self {
-            Self::Object { name, fault } => {
-                timeline.discard(&name, fault);
-                Ok(())
-            }
+            Self::Object { name, fault } => Ok((name, fault)),
             Self::NoKey { name } => Err(ErrorKind::Usage.because(format!(
                 "{name} is encrypted for a key that was not given; give the file with the private \
                  key as --identity"
@@ -113,9 +115,9 @@ fn not_restorable(timeline: &Timeline, until: Option<Moment>) -> BackupError {
     let is_outside = |moment| {
         let first = timeline.fulls.values().next();
         first.is_none_or(|full| is_after(full.point, moment))
-            || (!is_after(timeline.newest, moment) && timeline.faults.is_empty())
+            || (!is_after(timeline.newest, moment) && timeline.discarded.is_empty())
     };
-    let fault = timeline.faults.last().cloned().or_else(|| timeline.missing().pop());
+    let fault = timeline.faults().next_back().or_else(|| timeline.missing().pop());
     let (kind, reason) = match fault.filter(|_| !until.is_some_and(is_outside)) {
         Some(fault) => (ErrorKind::Corrupt, fault),
         None if until.is_none() => (
@@ -174,17 +176,15 @@ impl Archive {
         until: Option<Moment>,
         progress: &Progress,
     ) -> Result<Restored, BackupError> {
-        let (catalog, highest_revision) = self.existing_catalog(timeline).await?;
-        let (mut timeline, mut warnings) = catalog.take(until)?;
+        let (mut timeline, mut warnings, highest_revision) = self.find(timeline, until).await?;
         loop {
             let chain = timeline.plan(until).ok_or_else(|| not_restorable(&timeline, until))?;
             match self.replay(&chain, until, progress, |_| ControlFlow::Continue(())).await {
                 Ok((header, replay)) => {
                     let (stop, snapshot) = (replay.stop(), replay.finish());
                     check_clock(until, stop.map(|stop| stop.time).unwrap_or_default())?;
-                    warnings.extend(
-                        timeline.faults.iter().map(|it| format!("{it}, but was not needed")),
-                    );
+                    warnings
+                        .extend(timeline.faults().map(|it| format!("{it}, but was not needed")));
                     let timeline = timeline.id.to_string();
                     return Ok(Restored {
                         snapshot,
@@ -195,9 +195,42 @@ impl Archive {
                         warnings,
                     });
                 }
-                Err(failure) => failure.discard_from(&mut timeline)?,
+                Err(failure) => self.recover(failure, &mut timeline).await?,
             }
         }
+    }
+
+    /// The `timeline` of that name, or else the one that has the state at `until`. Also returns
+    /// warnings about the others, and the highest revision of any.
+    pub(crate) async fn find(
+        &self,
+        timeline: Option<&str>,
+        until: Option<Moment>,
+    ) -> Result<(Timeline, Vec<String>, Revision), BackupError> {
+        let (catalog, highest) = self.existing_catalog(timeline, Scope::From(until)).await?;
+        let is_partial = catalog.timelines.iter().any(Timeline::is_partial);
+        let (found, warnings) = catalog.take(until)?;
+        if found.plan(until).is_some() || !is_partial {
+            return Ok((found, warnings, highest));
+        }
+        // The nearest state that can be restored may be anywhere.
+        let (catalog, highest) = self.existing_catalog(timeline, Scope::All).await?;
+        catalog.take(until).map(|(found, warnings)| (found, warnings, highest))
+    }
+
+    /// A segment that continues after the entry `index`, once `merged` has been deleted.
+    async fn successor(
+        &self,
+        merged: &StoredSegment,
+        index: Index,
+    ) -> Result<Option<StoredSegment>, BackupError> {
+        let Some((id, _)) = name::parse(&merged.object.name) else { return Ok(None) };
+        let mut timeline = Timeline::new(id);
+        let later = self.bucket.list_after(&format!("{id}/log/{:012}", index.next().0)).await?;
+        timeline.extend(later, index.next());
+        let others =
+            timeline.segments.into_iter().filter(|it| it.object.name != merged.object.name);
+        Ok(others.max_by_key(|segment| segment.end.index))
     }
 
     /// Loads the chain's full backup, and applies its segments up to `until`. Shows `on_state` the
@@ -289,20 +322,42 @@ impl Cursor {
         self.replay.state().store.revision()
     }
 
+    /// Reads the first segment. If an archiver has merged that with others since the listing, the
+    /// result takes their place, because a long replay would never end if it had to start again.
+    async fn read_next(&mut self, archive: &Archive) -> Result<Vec<u8>, Failure> {
+        let Self { replay, segments, reads, .. } = self;
+        loop {
+            let unread = segments.iter().take(READ_AHEAD).skip(reads.len());
+            reads.extend(unread.map(|segment| archive.start_read(segment.object.clone())));
+            let read = reads.pop_front().expect("there is one for each segment");
+            let failure = match read.await.expect("reading does not panic") {
+                Err(failure @ Failure::Object { .. }) => failure,
+                result => return result,
+            };
+            if archive.bucket.exists(&segments[0].object.name).await? {
+                return Err(failure);
+            }
+            let successor = archive.successor(&segments[0], replay.state().meta.last.index).await?;
+            let successor = successor.ok_or(failure)?;
+            segments.pop_front();
+            segments.retain(|segment| segment.end.index > successor.end.index);
+            segments.push_front(successor);
+            reads.clear();
+        }
+    }
+
     /// Applies the next entry. Returns `false` if the chain has ended, or the moment is reached.
     pub(crate) async fn advance(
         &mut self,
         archive: &Archive,
         progress: &Progress,
     ) -> Result<bool, Failure> {
-        let Self { replay, segments, entries, reads, .. } = self;
+        let is_due = self.entries.is_empty() && !self.segments.is_empty();
+        let content = if is_due { Some(self.read_next(archive).await?) } else { None };
+        let Self { replay, segments, entries, .. } = self;
         let Some(StoredSegment { after, end, object }) = segments.front() else { return Ok(false) };
         let unsupported = || BackupError::unsupported(&object.name);
-        if entries.is_empty() {
-            let unread = segments.iter().take(READ_AHEAD).skip(reads.len());
-            reads.extend(unread.map(|segment| archive.start_read(segment.object.clone())));
-            let read = reads.pop_front().expect("there is one for each segment");
-            let content = read.await.expect("reading does not panic")?;
+        if let Some(content) = content {
             let segment = Segment::decode(&content).ok_or_else(unsupported)?;
             if (segment.after(), segment.end) != (*after, *end) {
                 return Err(Failure::of(object, "has other entries than its name says"));

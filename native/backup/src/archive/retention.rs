@@ -4,6 +4,7 @@ use crate::archive::Archive;
 use crate::archive::bucket::Listed;
 use crate::archive::catalog::{Full, Timeline};
 use crate::archive::envelope::is_intact;
+use crate::archive::listing::Scope;
 use crate::archive::name::TimelineId;
 use crate::error::BackupError;
 use raft_kv_core::time::UnixTime;
@@ -22,8 +23,7 @@ impl Archive {
         id: TimelineId,
         retention: Duration,
     ) -> Result<usize, BackupError> {
-        let catalog = self.catalog().await?;
-        let Some(timeline) = catalog.timelines.iter().find(|it| it.id == id) else { return Ok(0) };
+        let timeline = &self.timeline(id, Scope::All).await?;
         let cutoff = last_stored(timeline.objects()).min(wall_time()) - retention;
         let is_old = |full: &&Full| last_stored(full.parts.values()) <= cutoff;
         for full in timeline.complete_fulls().rev().filter(is_old) {
@@ -33,7 +33,7 @@ impl Archive {
             }
             if self.is_intact(full).await? {
                 for objects in &rounds {
-                    self.bucket.delete(objects).await?;
+                    self.bucket.delete(objects.iter().map(|object| &object.name)).await?;
                 }
                 return Ok(rounds.iter().map(Vec::len).sum());
             }

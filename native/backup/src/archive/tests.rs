@@ -1,6 +1,8 @@
 //! Archives in a directory, written from a log without a cluster.
 
 use crate::archive::Gap;
+use crate::archive::catalog::Timeline;
+use crate::archive::listing::Scope;
 use crate::archive::name::{Kind, TimelineId, parse};
 use crate::archive::{Archive, Keys};
 use crate::error::{BackupError, ErrorKind};
@@ -13,6 +15,7 @@ use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wal::{Snapshot, snapshot};
 use std::fs::{self, File};
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 use tempfile::TempDir;
@@ -101,8 +104,11 @@ impl Fixture {
     }
 
     async fn files(&self) -> Vec<(Kind, PathBuf)> {
-        let objects = self.archive.bucket.list().await.unwrap().into_iter();
-        objects.filter_map(|it| Some((parse(&it.name)?.1, self.dir.path().join(it.name)))).collect()
+        let catalog = self.archive.catalog(Scope::All).await.unwrap();
+        let objects = catalog.timelines.iter().flat_map(Timeline::objects);
+        objects
+            .filter_map(|it| Some((parse(&it.name)?.1, self.dir.path().join(&it.name))))
+            .collect()
     }
 
     async fn restore(&self, until: Option<Moment>) -> Result<Snapshot, BackupError> {
@@ -276,6 +282,61 @@ async fn retention_keeps_an_intact_full_backup_from_before_its_start() {
         assert_eq!(periods, [(2, 2), (start, 24)], "{hours} hours");
         assert!(fixture.archive.inspect(None).await.unwrap().iter().all(|it| it.faults.is_empty()));
     }
+}
+
+#[tokio::test]
+async fn only_the_log_after_the_last_full_backup_before_a_moment_is_listed() {
+    let fixture = Fixture::standard().await;
+    // Foreign names are never looked at.
+    fs::create_dir_all(fixture.dir.path().join("lost+found/a\nb")).unwrap();
+    fs::write(fixture.dir.path().join("notes\r"), "").unwrap();
+    let first_end = async |moment| {
+        let timeline = fixture.archive.timeline(timeline(1), Scope::From(moment)).await.unwrap();
+        assert_eq!(timeline.missing(), [""; 0]);
+        timeline.segments[0].end.index.0
+    };
+    assert_eq!(
+        [first_end(None).await, first_end(at(12)).await, first_end(at(5)).await],
+        [16, 16, 4]
+    );
+    assert_eq!(fixture.changes(2).await, ((3..=17).collect(), None));
+
+    // An archiver continues the log, although a single backup is ahead of it.
+    let fixture = Fixture::new(Keys::default());
+    fixture.add_full(1, 1).await;
+    fixture.add_segments(&[0, 4]).await;
+    fixture.add_full(13, 13).await;
+    let timeline = fixture.archive.timeline(timeline(1), Scope::From(None)).await.unwrap();
+    assert_eq!(timeline.segments.len(), 1);
+}
+
+#[tokio::test]
+async fn replay_goes_on_with_the_segment_into_which_its_next_ones_were_merged() {
+    let fixture = Fixture::standard().await;
+    let (archive, progress) = (&fixture.archive, &Progress::new(false));
+    let timeline = archive.timeline(timeline(1), Scope::All).await.unwrap();
+    fixture.add_segments(&[4, 20]).await;
+    for segment in &timeline.segments[1..5] {
+        fs::remove_file(fixture.dir.path().join(&segment.object.name)).unwrap();
+    }
+    let chain = timeline.chain(timeline.complete_fulls().next().unwrap());
+    let replayed = archive.replay(&chain, None, progress, |_| ControlFlow::Continue(())).await;
+    let (_, replay) = replayed.ok().unwrap();
+    assert!(replay.finish().store.items().eq(fixture.state_at(17).store.items()));
+    assert_eq!(fixture.faults().await, [""; 0]);
+}
+
+#[tokio::test]
+async fn object_that_the_retention_has_deleted_since_the_listing_is_no_fault() {
+    let fixture = Fixture::standard().await;
+    let (archive, progress) = (&fixture.archive, &Progress::new(false));
+    let mut listed = archive.timeline(timeline(1), Scope::All).await.unwrap();
+    assert!(archive.prune(timeline(1), Duration::ZERO).await.unwrap() > 0);
+    let chain = listed.chain(listed.complete_fulls().next().unwrap());
+    let replayed = archive.replay(&chain, None, progress, |_| ControlFlow::Continue(())).await;
+    archive.recover(replayed.err().unwrap(), &mut listed).await.unwrap();
+    assert!(listed.discarded.is_empty() && listed.missing().is_empty());
+    assert_eq!(listed.periods()[0].start.index, Index(13));
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use crate::archive::Archive;
 use crate::archive::catalog::{Chain, Timeline, TimelineSummary, describe};
+use crate::archive::listing::Scope;
 use crate::archive::replay::Failure;
 use crate::error::BackupError;
 use crate::progress::Progress;
@@ -55,17 +56,17 @@ impl Archive {
         timeline: Option<&str>,
         progress: &Progress,
     ) -> Result<Vec<Verified>, BackupError> {
-        let (catalog, _) = self.existing_catalog(timeline).await?;
+        let (catalog, _) = self.existing_catalog(timeline, Scope::All).await?;
         let mut results = Vec::new();
         for mut timeline in catalog.timelines {
             let missing = timeline.missing();
             let Comparisons { count, differences } = loop {
                 match self.compare_timeline(&timeline, progress).await {
                     Ok(comparisons) => break comparisons,
-                    Err(failure) => failure.discard_from(&mut timeline)?,
+                    Err(failure) => self.recover(failure, &mut timeline).await?,
                 }
             };
-            let faults = [missing, timeline.faults.clone(), differences].concat();
+            let faults = [missing, timeline.faults().collect(), differences].concat();
             let summary = TimelineSummary { faults, ..timeline.summary() };
             results.push(Verified { summary, hashes_compared: count });
         }
