@@ -47,6 +47,11 @@ class PatroniLag(Patroni):
                 "the setting", lambda: {self.sql(name, "show work_mem") for name in "ab"} == {"7MB"}
             )
             lock, timeline = self.lock(), self.state("b")["timeline"]
+        leader = store.post(HEALTHY, "maintenance/status", {})["leader"]
+        until(
+            "the member to hear of the election",
+            lambda: store.post(LAGGING, "maintenance/status", {})["leader"] == leader,
+        )
         request = {"key": encode(KEYS + "leader"), "serializable": True}
         until(
             "the old leader key",
