@@ -84,6 +84,22 @@ fn archiver_goes_on_after_a_restore_from_a_snapshot_in_etcds_format() {
 }
 
 #[test]
+fn archiver_follows_the_membership() {
+    let mut cluster = Cluster::start_with_size(1, 1);
+    let (url, first) = (url(&cluster), cluster.address(1).to_owned());
+    let archiver =
+        Node::spawn(cli_command().args(["--cluster", &first, "backup", "--follow", &url]));
+    wait_for_revision(&url, &set(&cluster, "key", "before"));
+    crate::membership::start_joining(&mut cluster, 2);
+    let second = cluster.address(2).to_owned();
+    assert_eq!(cluster.cli(["member", "replace", "1", &second]).code, 0);
+    cluster.lines(2).wait_for("the takeover", |line| line.contains("[LEADER] Elected"));
+    let after = parse(&cluster.cli(["--json", "--cluster", &second, "set", "key", "after"]));
+    wait_for_revision(&url, &after["revision"]);
+    stop(archiver);
+}
+
+#[test]
 fn archiver_reloads_its_certificates() {
     let mut cluster = Cluster::with_size(1, 0);
     cluster.use_tls();
