@@ -19,10 +19,13 @@ jobs:
     # The tests mount disks and trace processes, and fail in CI if they may not. As root on Debian,
     # xtask also installs the tools that they need.
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - run: cargo xtask test
       # The tests have built the binaries and the page.
       - run: cargo xtask site --no-build

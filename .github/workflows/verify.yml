@@ -37,12 +37,15 @@ jobs:
     # The checks create namespaces, mount disks and trace processes, and fail in CI if they may not.
     # As root on Debian, xtask also installs the tools that they need.
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
       # The checkout belongs to the runner's user, and git would refuse it for root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -5,6 +5,8 @@
 //! and that a copy of their content does not carry along. A restart or a power cut changes none of
 //! them. Neither does a disk that is rolled back below the file system, which goes unnoticed.
 
+#![expect(clippy::disallowed_types, reason = "a birth time only identifies a file")]
+
 use crate::error::NodeError;
 use crate::storage::files::datadir::io_error;
 use crate::storage::files::layout::member;
@@ -118,7 +120,6 @@ struct Place {
 /// What tells a file from its copy.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Inode {
-    #[expect(clippy::disallowed_types, reason = "it identifies a file, and measures nothing")]
     born: Option<std::time::SystemTime>,
     /// `None` on a file system that may number its files anew at each mount.
     number: Option<u64>,
