@@ -2,7 +2,6 @@
 //! every decision to stop against what the operator has stated.
 
 use crate::checker::{Check, Property, ensure};
-use crate::disasters::INITIAL;
 use crate::disasters::machine::{Directory, address, index_of};
 use crate::disasters::site::Site;
 use crate::sometimes::Point;
@@ -32,9 +31,12 @@ impl Site<'_> {
         self.record(index, format_args!("is wiped"));
         self.machines[index].directory = None;
         self.wiped.insert(index);
-        if !INITIAL.into_iter().any(|initial| self.machines[initial].has_data()) {
-            self.may_create = true;
-            self.wiped.clear();
+        for flags in self.machines.iter().filter_map(|machine| machine.flags.as_ref()) {
+            let members = Vec::from_iter(flags.initial_members.iter().map(|it| index_of(it)));
+            if !members.is_empty() && !members.iter().any(|it| self.machines[*it].has_data()) {
+                self.may_create.insert(flags.new_cluster);
+                self.wiped.retain(|wiped| !members.contains(wiped));
+            }
         }
     }
 
@@ -89,9 +91,11 @@ impl Site<'_> {
                     self.machines[other].has_data()
                         && self.directory_of(other).markers.cluster == own
                 };
-                ensure(!INITIAL.into_iter().any(has_data), Property::StatedIntent, || {
-                    format!("{} was wiped, and creates a cluster that has data", address(index))
-                })?;
+                ensure(
+                    !flags.initial_members.iter().map(|it| index_of(it)).any(has_data),
+                    Property::StatedIntent,
+                    || format!("{} was wiped, and creates a cluster that has data", address(index)),
+                )?;
             }
             _ => {}
         }

@@ -5,12 +5,13 @@
 //! fence.
 
 use crate::checker::{Check, CheckFailure, Property, ensure};
+use crate::disasters::INITIAL;
 use crate::disasters::machine::{Directory, Machine, Process, Purpose, address, index_of};
 use crate::random::Random;
 use crate::sometimes::Sometimes;
 use raft_kv_core::api::{CLUSTER_VERSION_MAX, Caller, Condition, Write};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{Incarnation, Revision, Ticket};
+use raft_kv_core::id::{ClusterId, Incarnation, Revision, Ticket};
 use raft_kv_core::raft::{Change, Configuration, Event, RoleName};
 use raft_kv_core::replica::{Envelope, Input, Replica};
 use raft_kv_core::request::{Reply, Request};
@@ -59,9 +60,9 @@ pub(super) struct Site<'a> {
     pub(super) acknowledged: Vec<Bytes>,
     /// The highest revision of those.
     pub(super) last_revision: Revision,
-    /// Whether all initial members have been without data since the last empty cluster has formed.
-    pub(super) may_create: bool,
-    /// The machines that were wiped since all initial members were last empty.
+    /// The clusters whose initial members have all been without data since they last created it.
+    pub(super) may_create: BTreeSet<ClusterId>,
+    /// The machines that were wiped since all their initial members were last empty.
     pub(super) wiped: BTreeSet<usize>,
     /// Whether a majority has been made to forget committed writes.
     pub(super) has_lost_writes: bool,
@@ -92,7 +93,7 @@ impl<'a> Site<'a> {
             writers: BTreeMap::new(),
             acknowledged: Vec::new(),
             last_revision: Revision(0),
-            may_create: true,
+            may_create: BTreeSet::from([ClusterId::of(&Vec::from_iter(INITIAL.map(address)))]),
             wiped: BTreeSet::new(),
             has_lost_writes: false,
             sometimes,
@@ -304,7 +305,7 @@ impl<'a> Site<'a> {
         let directory = self.machines[index].directory.as_mut().expect("the node runs");
         let is_created = !self.clusters.contains_key(&cluster) && directory.purpose.number == 0;
         directory.purpose = *self.clusters.entry(cluster).or_insert(directory.purpose);
-        let is_allowed = !is_created || std::mem::take(&mut self.may_create);
+        let is_allowed = !is_created || self.may_create.remove(&directory.markers.cluster);
         ensure(is_allowed, Property::StatedIntent, || {
             format!(
                 "{} has created an empty cluster, but an initial member has data",
