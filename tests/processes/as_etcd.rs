@@ -117,6 +117,26 @@ fn users_can_be_set_up_without_a_password_for_root_and_with_hashes() {
 }
 
 #[test]
+fn member_that_restarts_alone_serves_no_state_from_before_its_last_write() {
+    let mut members = Members::prepare(2);
+    (1..=2).for_each(|number| members.start(number, &[1, 2], "new"));
+    members.wait_until_ready();
+    let address = members.cluster.address(1).to_owned();
+    let call = |method: &str, request: Value| {
+        let line = format!("POST /v3/kv/{method}");
+        harness::http::json(&address, &line, &request.to_string(), WAIT_TIMEOUT)
+    };
+    let written = call("put", json!({ "key": "a2V5" })).unwrap();
+    (1..=2).for_each(|number| members.cluster.kill(number));
+    members.start(1, &[1, 2], "new");
+    let read = || call("range", json!({ "key": "a2V5", "serializable": true }));
+    assert!(read().unwrap_err().contains("no leader"));
+    members.start(2, &[1, 2], "new");
+    members.wait_until_ready();
+    assert_eq!(read().unwrap()["header"]["revision"], written["header"]["revision"]);
+}
+
+#[test]
 fn member_is_added_promoted_moved_removed_and_replaced() {
     let mut members = Members::prepare(2);
     members.start(1, &[1], "new");

@@ -75,6 +75,11 @@ impl AvailabilityTracker {
         !self.has_caught_up && (may_catch_up || !state.has_complete_state())
     }
 
+    /// Whether the node has caught up with a leader since it started.
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.has_caught_up
+    }
+
     /// Whether the node is starting, and does not know `caller` so far.
     pub(super) fn cannot_identify(&self, state: &State, caller: &Caller) -> bool {
         self.is_starting(state) && state.store.auth().require_login(caller).is_err()

@@ -16,20 +16,21 @@ pub struct Freshness {
     /// A committed term that is at least that of every write and linearizable read that the node
     /// has answered.
     pub answered_term: Term,
-    /// Whether the node has acknowledged a write that its local reads cannot see yet. A follower
-    /// does that while it cannot apply entries, so as not to keep its clients waiting.
+    /// Whether the node may have acknowledged a write that its local reads cannot see yet. A
+    /// follower does that while it cannot apply entries, so as not to keep its clients waiting. And
+    /// after a restart, a node may not know that its last writes were committed.
     pub lacks_own_writes: bool,
 }
 
 impl Freshness {
-    pub(super) fn of(state: &State) -> Self {
+    pub(super) fn of(state: &State, has_caught_up: bool) -> Self {
         let is_loading = state.raft.inspect().is_loading();
         let applied = if is_loading { EntryId::default() } else { state.applied };
         let (index, term) = state.acknowledged;
         Self {
             applied,
             answered_term: term.max(state.applied.term),
-            lacks_own_writes: index > applied.index,
+            lacks_own_writes: index > applied.index || !has_caught_up,
         }
     }
 }

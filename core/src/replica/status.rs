@@ -32,7 +32,7 @@ impl Replica {
 
     /// How recent the state is from which the node answers.
     pub fn freshness(&self) -> Freshness {
-        Freshness::of(&self.state)
+        Freshness::of(&self.state, self.tracker.has_caught_up())
     }
 
     /// The node's current status, as shown by `raft-cli status`.

@@ -5,6 +5,7 @@ use crate::error::{BackupError, ErrorKind};
 use crate::format::{self, Checksum, Format, FormatError};
 use crate::progress::Progress;
 use crate::scratch::Scratch;
+use raft_kv_core::id::Incarnation;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -151,7 +152,9 @@ impl PartialBackup {
         let mut file = File::open(&self.path).ok()?;
         let old = format::origin(&mut file, scratch(), quiet)?;
         let new = format::origin(&mut self.file, scratch(), quiet)?;
-        let what = if old.cluster != new.cluster {
+        let what = if old.cluster != new.cluster && old.cluster == Incarnation::UNKNOWN {
+            format!("revision {} in etcd's format, which names no cluster", old.revision)
+        } else if old.cluster != new.cluster {
             format!(
                 "another cluster, or of this one before a restore, at revision {}",
                 old.revision

@@ -239,6 +239,9 @@ pub(super) async fn until_interrupted<T>(
 }
 
 pub(super) fn file_error(error: BackupError) -> CliError {
+    if matches!(error.kind, ErrorKind::Foreign) {
+        return error.into();
+    }
     CliError::Other { code: "io", message: error.to_string(), exit_code: backup_exit_code(&error) }
 }
 
