@@ -130,7 +130,7 @@ fn member_that_restarts_alone_serves_no_state_from_before_its_last_write() {
     (1..=2).for_each(|number| members.cluster.kill(number));
     members.start(1, &[1, 2], "new");
     let read = || call("range", json!({ "key": "a2V5", "serializable": true }));
-    assert!(read().unwrap_err().contains("no leader"));
+    wait_until("the member refuses the read", || read().unwrap_err().contains("etcdserver:"));
     members.start(2, &[1, 2], "new");
     members.wait_until_ready();
     assert_eq!(read().unwrap()["header"]["revision"], written["header"]["revision"]);

@@ -246,7 +246,7 @@ fn backup_needs_root_and_carries_users_and_roles() {
     let new = restored(1, &file);
     assert_eq!(parse(&cli(&new, &["--user", "ann:pw", "get", "twice"]))["value"], "2");
     assert_eq!(cli(&new, &["get", "twice"]).code, 7);
-    let import = ["import-etcd", "--endpoints", old.address(1), text(&file)];
+    let import = ["import-etcd", "--overwrite", "--endpoints", old.address(1), text(&file)];
     assert_eq!(cli(&old, &import).code, 7);
     assert_eq!(parse(&cli(&old, &[&import[..], &["--user", "root:pw"]].concat()))["keys"], 2);
     let imported = restored(1, &file);

@@ -154,6 +154,8 @@ impl PartialBackup {
         let new = format::origin(&mut self.file, scratch(), quiet)?;
         let what = if old.cluster != new.cluster && old.cluster == Incarnation::UNKNOWN {
             format!("revision {} in etcd's format, which names no cluster", old.revision)
+        } else if old.cluster != new.cluster && new.cluster == Incarnation::UNKNOWN {
+            format!("a cluster of raft-kv, at revision {}", old.revision)
         } else if old.cluster != new.cluster {
             format!(
                 "another cluster, or of this one before a restore, at revision {}",
