@@ -130,7 +130,14 @@ fn member_that_restarts_alone_serves_no_state_from_before_its_last_write() {
     (1..=2).for_each(|number| members.cluster.kill(number));
     members.start(1, &[1, 2], "new");
     let read = || call("range", json!({ "key": "a2V5", "serializable": true }));
-    wait_until("the member refuses the read", || read().unwrap_err().contains("etcdserver:"));
+    // It serves the read only if it had recorded that the write was committed.
+    wait_until("the member answers", || match read() {
+        Ok(found) => {
+            assert_eq!(found["header"]["revision"], written["header"]["revision"]);
+            true
+        }
+        Err(error) => error.contains("etcdserver:"),
+    });
     members.start(2, &[1, 2], "new");
     members.wait_until_ready();
     assert_eq!(read().unwrap()["header"]["revision"], written["header"]["revision"]);

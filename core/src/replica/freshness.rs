@@ -16,10 +16,12 @@ pub struct Freshness {
     /// A committed term that is at least that of every write and linearizable read that the node
     /// has answered.
     pub answered_term: Term,
-    /// Whether the node may have acknowledged a write that its local reads cannot see yet. A
-    /// follower does that while it cannot apply entries, so as not to keep its clients waiting. And
-    /// after a restart, a node may not know that its last writes were committed.
+    /// Whether the node has acknowledged a write that its local reads cannot see yet. A follower
+    /// does that while it cannot apply entries, so as not to keep its clients waiting.
     pub lacks_own_writes: bool,
+    /// Whether it has yet to catch up after its start, and has entries that it has not applied. It
+    /// may have acknowledged those before the start.
+    pub has_open_tail: bool,
 }
 
 impl Freshness {
@@ -27,10 +29,12 @@ impl Freshness {
         let is_loading = state.raft.inspect().is_loading();
         let applied = if is_loading { EntryId::default() } else { state.applied };
         let (index, term) = state.acknowledged;
+        let has_open_tail = !has_caught_up && state.raft.log().last_index() > applied.index;
         Self {
             applied,
             answered_term: term.max(state.applied.term),
-            lacks_own_writes: index > applied.index || !has_caught_up,
+            lacks_own_writes: index > applied.index,
+            has_open_tail,
         }
     }
 }

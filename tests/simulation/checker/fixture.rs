@@ -296,7 +296,7 @@ fn view<'a>(
         leader_heard_at: Instant::default(),
         commit: Index(node.commit),
         applied: Index(node.applied),
-        freshness: Freshness { applied, answered_term: applied.term, lacks_own_writes: false },
+        freshness: Freshness { applied, answered_term: applied.term, ..Freshness::default() },
         snapshot: node.snapshot,
         disk_is_full: false,
         is_receiving_snapshot: false,

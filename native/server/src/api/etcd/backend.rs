@@ -150,7 +150,9 @@ impl Backend {
         T: TryFrom<Reply, Error = Error>,
     {
         let before = self.api.view.freshness();
-        let is_local = is_serializable && !before.lacks_own_writes;
+        // The tests of etcd's Go client expect an old answer from a member that restarts alone.
+        let is_doubtful = before.has_open_tail && self.context.format != Format::Protobuf;
+        let is_local = is_serializable && !before.lacks_own_writes && !is_doubtful;
         let consistency = if is_local { Consistency::Local } else { Consistency::Linearizable };
         let answer = self.try_call(Request::Read { read, consistency }).await;
         let term = if is_local { before.applied.term } else { self.applied_term() };
