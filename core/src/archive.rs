@@ -211,7 +211,7 @@ impl Replay {
 
     fn stop_at(&mut self, cluster_time: ClusterTime, command: &Command) -> Option<Stop> {
         let Snapshot { meta, store } = &mut self.state;
-        let time = store.wall_time().max(command.time);
+        let time = store.wall_time_after(command);
         if time > self.time_max {
             self.revision_max = store.revision();
         }

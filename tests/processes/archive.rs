@@ -9,6 +9,8 @@ use raft_kv_client::Client;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs::{self};
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
@@ -97,6 +99,26 @@ fn archiver_follows_the_membership() {
     let after = parse(&cluster.cli(["--json", "--cluster", &second, "set", "key", "after"]));
     wait_for_revision(&url, &after["revision"]);
     stop(archiver);
+}
+
+#[test]
+fn archiver_is_ready_only_once_it_has_stored_a_backup() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    cluster.terminate(1);
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let arguments = ["backup", "--follow", &url(&cluster), "--health-listen", &address];
+    let _archiver = Node::spawn(raft_cli(&cluster).args(arguments));
+    let answers = |status: &str| {
+        let mut answer = String::new();
+        let asked = TcpStream::connect(&address).and_then(|mut stream| {
+            stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: archiver\r\n\r\n")?;
+            stream.read_to_string(&mut answer)
+        });
+        asked.is_ok() && answer.starts_with(&format!("HTTP/1.1 {status}"))
+    };
+    wait_until("the check fails", || answers("503"));
+    cluster.start_node(1);
+    wait_until("the check passes", || answers("200"));
 }
 
 #[test]

@@ -87,7 +87,7 @@ impl Archive {
     /// Makes reads wait for up to five minutes while S3 is down or throttles them. `report` is told
     /// when such a wait begins.
     #[must_use]
-    pub fn patient(mut self, report: fn(&BackupError)) -> Self {
+    pub fn retrying(mut self, report: fn(&BackupError)) -> Self {
         self.bucket.on_outage = Some(report);
         self
     }

@@ -1,5 +1,7 @@
 //! `raft-cli backup`: one backup to a file, a pipe or an archive, or continuous backup.
 
+mod health;
+
 use super::error::CliError;
 use super::output::{Output, print};
 use super::shared::{EXIT_OTHER, backup_exit_code};
@@ -64,6 +66,9 @@ pub(super) struct BackupArgs {
     #[arg(long, requires = "follow", value_name = "DURATION", default_value = "7d")]
     #[arg(value_parser = duration)]
     retention: Duration,
+    /// With --follow: serve /readyz here, which fails unless the archive is up to date
+    #[arg(long, requires = "follow", value_name = "HOST:PORT")]
+    health_listen: Option<String>,
 }
 
 fn duration(text: &str) -> Result<Duration, &'static str> {
@@ -79,7 +84,15 @@ pub(super) async fn run(
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
-    let BackupArgs { destination, overwrite, follow, recipient, full_interval, retention } = args;
+    let BackupArgs {
+        destination,
+        overwrite,
+        follow,
+        recipient,
+        full_interval,
+        retention,
+        health_listen,
+    } = args;
     let url = destination.to_str().filter(|text| is_url(text));
     if url.is_none() && (follow || !recipient.is_empty()) {
         return Err(CliError::usage(
@@ -91,7 +104,12 @@ pub(super) async fn run(
     if let Some(archive) = archive.as_ref().filter(|_| follow) {
         let (addresses, (renewed, connect)) =
             (addresses.to_vec(), watch::channel(client.options().clone()));
-        let options = FollowOptions { addresses, connect, timeout, full_interval, retention };
+        let (stored_as_of, progress) = watch::channel(None);
+        if let Some(address) = health_listen {
+            health::serve(&address, progress).await?;
+        }
+        let options =
+            FollowOptions { addresses, connect, timeout, full_interval, retention, stored_as_of };
         let report = |event| log(&event, output);
         return tokio::select! {
             result = archive.follow(&options, interrupted(), &report) => Ok(result?),

@@ -71,8 +71,7 @@ pub(super) fn read(
         arguments.open(url)?.restore(arguments.timeline.as_deref(), moment, progress).await
     })?;
     let Point { revision, time, .. } = Point::of(&restored.snapshot);
-    let time =
-        Some(restored.snapshot.store.time_of(revision)).filter(|it| it.0 > 0).unwrap_or(time);
+    let time = restored.snapshot.store.time_of(revision).known().unwrap_or(time);
     let timeline = restored.timeline.clone();
     let mut flags = match (moment, &restored.stop) {
         // Users have changed after that time, but within the same revision.

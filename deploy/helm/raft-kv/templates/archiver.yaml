@@ -29,6 +29,7 @@ spec:
             {{- range .Values.archiver.recipients }}
             - {{ print "--recipient=" . | quote }}
             {{- end }}
+            - --health-listen=0.0.0.0:8080
             {{- range .Values.archiver.args }}
             - {{ quote . }}
             {{- end }}
@@ -45,6 +46,10 @@ spec:
             {{- if .Values.archiver.caSecret }}
             - {name: AWS_CA_BUNDLE, value: /etc/raft-kv/bucket/ca.crt}
             {{- end }}
+          # It fails while the archive is behind. A restart would not help, so it is no liveness probe.
+          readinessProbe:
+            httpGet: {path: /readyz, port: 8080}
+            periodSeconds: 5
           resources: {{ toJson .Values.archiver.resources }}
           volumeMounts:
             # A compressed full backup waits here for its upload.

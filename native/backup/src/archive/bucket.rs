@@ -24,9 +24,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use url::Url;
 
-/// For how long a [patient](crate::archive::Archive::patient) reader repeats a request, and the
+/// For how long a [retrying](crate::archive::Archive::retrying) reader repeats a request, and the
 /// pause between its attempts.
-const PATIENCE: Duration = Duration::from_mins(5);
+const RETRY_TIMEOUT: Duration = Duration::from_mins(5);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The HTTP client does not report the progress of an upload. TCP ends one whose bytes stop moving.
@@ -279,7 +279,7 @@ impl Attempts<'_> {
         };
         let may_pass = directory.is_none()
             && Cause::of(&error).may_pass(health.has_answered.load(Relaxed))
-            && self.failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE;
+            && self.failing_since.get_or_insert_with(Instant::now).elapsed() < RETRY_TIMEOUT;
         let error = self.bucket.error(self.action, &error);
         let Some(report) = on_outage.filter(|_| may_pass) else { return Err(error) };
         if !health.is_out.swap(true, Relaxed) {

@@ -22,6 +22,7 @@ use raft_kv_client::{Client, ClientError, Error};
 use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
 use raft_kv_core::id::{Incarnation, Index};
 use raft_kv_core::request::{Request, Status};
+use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;
 use serde::Serialize;
 use std::cell::RefCell;
@@ -73,6 +74,8 @@ pub struct FollowOptions {
     pub full_interval: Duration,
     /// For how long every moment stays restorable.
     pub retention: Duration,
+    /// Gets the time before which the archive has every write, by this machine's clock.
+    pub stored_as_of: watch::Sender<Option<UnixTime>>,
 }
 
 /// What an archiver reports. `Display` gives a line for its log.
@@ -618,6 +621,7 @@ impl<'a> Follower<'a> {
     /// Tells the cluster how far the archive reaches.
     async fn record(&self) -> Result<Infallible, Interruption> {
         loop {
+            self.options.stored_as_of.send_replace(self.backlog.borrow().stored_as_of());
             let record = self.backlog.borrow_mut().next_record(Instant::now());
             // The record must not reach a cluster that has replaced this one. Its failure is no
             // reason to repeat it, because the next one will be more recent.

@@ -17,6 +17,7 @@ use raft_kv_core::api::Moment;
 use raft_kv_core::archive::{BackupHeader, Point, Replay, Segment, Stop};
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::Entry;
+use raft_kv_core::store::Store;
 use raft_kv_core::time::UnixTime;
 use raft_kv_core::wal::ReplayError;
 use raft_kv_core::wal::Snapshot;
@@ -90,19 +91,13 @@ impl From<BackupError> for Failure {
     }
 }
 
-/// Checks that a time selects the intended state. `replaced_at` is the time of the next revision.
-///
-/// # Errors
-/// That revision was made under a clock that was far ahead, so it may be older than the time.
-fn check_clock(moment: Option<Moment>, replaced_at: UnixTime) -> Result<(), BackupError> {
-    if moment.is_some_and(|moment| moment.is_unreliable(replaced_at, wall_time())) {
-        return Err(ErrorKind::NotRestorable.because(format!(
-            "the next revision has the time {}, so a leader's clock was ahead, or this machine's \
-             is behind; give a --revision instead",
-            format_time(replaced_at)
-        )));
-    }
-    Ok(())
+/// Checks that a time is known to stand for the state of `store`. `replaced_at` is the time of the
+/// next revision.
+fn check_clocks(moment: Moment, store: &Store, replaced_at: UnixTime) -> Result<(), BackupError> {
+    let times = [store.time_of(store.revision()), replaced_at];
+    moment.check_clocks(store.revision(), times, wall_time()).map_err(|reason| {
+        ErrorKind::NotRestorable.because(format!("{reason}; give a --revision instead"))
+    })
 }
 
 /// The error for a moment that `timeline` does not have.
@@ -182,7 +177,8 @@ impl Archive {
             match self.replay(&chain, until, progress, |_| ControlFlow::Continue(())).await {
                 Ok((header, replay)) => {
                     let (stop, snapshot) = (replay.stop(), replay.finish());
-                    check_clock(until, stop.map(|stop| stop.time).unwrap_or_default())?;
+                    let replaced_at = stop.map(|stop| stop.time).unwrap_or_default();
+                    until.map_or(Ok(()), |it| check_clocks(it, &snapshot.store, replaced_at))?;
                     warnings
                         .extend(timeline.faults().map(|it| format!("{it}, but was not needed")));
                     let timeline = timeline.id.to_string();

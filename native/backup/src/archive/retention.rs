@@ -15,18 +15,17 @@ impl Archive {
     /// Keeps the newest intact full backup that is older than `retention`, and all that follows it.
     /// Returns the number of deleted objects.
     ///
-    /// Ages are by the bucket's clock, and by this machine's if that is earlier, so that one
-    /// of them may jump ahead. Other timelines may be all that is left of an earlier
-    /// cluster, and are never touched.
+    /// Other timelines may be all that is left of an earlier cluster, and are never touched.
     pub(crate) async fn prune(
         &self,
         id: TimelineId,
         retention: Duration,
     ) -> Result<usize, BackupError> {
         let timeline = &self.timeline(id, Scope::All).await?;
-        let cutoff = last_stored(timeline.objects()).min(wall_time()) - retention;
-        let is_old = |full: &&Full| last_stored(full.parts.values()) <= cutoff;
-        for full in timeline.complete_fulls().rev().filter(is_old) {
+        let now = last_stored(timeline.objects()).min(wall_time());
+        let fulls = Vec::from_iter(timeline.complete_fulls().rev());
+        let ages = ages(now, fulls.iter().map(|full| last_stored(full.parts.values())));
+        for (full, _) in fulls.iter().zip(ages).filter(|(_, age)| *age >= retention) {
             let rounds = superseded(timeline, full);
             if rounds.iter().all(Vec::is_empty) {
                 break;
@@ -51,6 +50,20 @@ impl Archive {
     }
 }
 
+/// The least ages at `now` of the full backups that were stored at these `times`, newest first.
+///
+/// The bucket's clock and the archiver's may be one and the same, and may have jumped. A time that
+/// is ahead of a later one is wrong. A jump that has lasted lies between two backups, so the
+/// longest such interval does not count.
+fn ages(now: UnixTime, times: impl Iterator<Item = UnixTime>) -> impl Iterator<Item = Duration> {
+    let (mut later, mut longest) = (now, Duration::ZERO);
+    times.map(move |time| {
+        longest = longest.max(later - time);
+        later = later.min(time);
+        now - later - longest
+    })
+}
+
 fn last_stored<'a>(objects: impl Iterator<Item = &'a Listed>) -> UnixTime {
     objects.map(|object| object.stored_at).max().unwrap_or_default()
 }
@@ -68,4 +81,22 @@ fn superseded<'a>(timeline: &'a Timeline, kept: &Full) -> [Vec<&'a Listed>; 2] {
     rest.extend(timeline.gaps.range(..index).map(|(_, gap)| gap));
     rest.extend(timeline.hashes.range(..(index, 0)).map(|(_, hash)| hash));
     [last_parts, rest]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_jump_of_the_clock_makes_a_backup_seem_older_than_it_is() {
+        let ages_of = |seconds: [u64; 5]| {
+            let times = seconds.map(|seconds| UnixTime(seconds * 1_000_000));
+            Vec::from_iter(ages(times[0], times.into_iter()).map(|age| age.as_secs()))
+        };
+        assert_eq!(ages_of([140, 130, 120, 110, 100]), [0, 0, 10, 20, 30]);
+        assert_eq!(ages_of([940, 130, 120, 110, 100]), [0, 0, 10, 20, 30]);
+        assert_eq!(ages_of([940, 930, 920, 110, 100]), [0, 0, 10, 20, 30]);
+        assert_eq!(ages_of([940, 130, 920, 110, 100]), [0, 0, 0, 20, 30]);
+        assert_eq!(ages_of([140, 130, 20, 110, 100]), [0, 0, 10, 10, 10]);
+    }
 }

@@ -259,7 +259,8 @@ async fn verification_compares_recorded_hashes_and_later_full_backups() {
 
 #[tokio::test]
 async fn retention_keeps_an_intact_full_backup_from_before_its_start() {
-    for (is_corrupt, hours, start) in [(false, 20, 1), (false, 9, 13), (false, 0, 22), (true, 9, 1)]
+    for (is_corrupt, hours, start) in
+        [(false, 20, 1), (false, 3, 1), (false, 2, 13), (false, 0, 22), (true, 2, 1)]
     {
         let mut fixture = Fixture::standard().await;
         fixture.add_full(22, 22).await;

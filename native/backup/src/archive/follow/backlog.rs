@@ -240,16 +240,22 @@ impl Backlog {
         }
     }
 
+    /// The time before which a restore would have every write, if one is possible.
+    pub(super) fn stored_as_of(&self) -> Option<UnixTime> {
+        let time = self.pages.iter().find(|page| page.matters).map(|page| page.earlier_as_of);
+        let time = time.unwrap_or(self.read_as_of);
+        (self.is_restorable(self.continuous_from) && time != UnixTime(0)).then_some(time)
+    }
+
     /// The report to send to the cluster now, if any.
     pub(super) fn next_record(&mut self, now: Instant) -> Option<BackupRecord> {
         let Point { index, revision, .. } = self.uploaded;
-        let time = self.pages.iter().find(|page| page.matters).map(|page| page.earlier_as_of);
-        let time = time.unwrap_or(self.read_as_of);
+        let time = self.stored_as_of()?;
         let is_due = self.recorded.is_none_or(|(at, last)| {
             let interval = if revision > last { RECORD_INTERVAL } else { IDLE_RECORD_INTERVAL };
             now >= at + interval || self.unrecorded_bytes >= RECORD_BYTES
         });
-        if !is_due || !self.is_restorable(self.continuous_from) || time == UnixTime(0) {
+        if !is_due {
             return None;
         }
         (self.recorded, self.unrecorded_bytes) = (Some((now, revision)), 0);
