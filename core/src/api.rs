@@ -40,7 +40,7 @@ pub use backups::{BackupRecord, Backups};
 pub use changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 pub use command::{
     CLUSTER_VERSION_MAX, Command, KeyHistory, LeaseList, Outcome, Read, Session, Settings,
-    StoreHash, Write,
+    StoreHash, UNDO_VERSION, Write,
 };
 pub use condition::{Condition, KeyWrite, Written};
 pub(crate) use failure::Failure;

@@ -143,6 +143,12 @@ impl File {
         self.content.length() != self.entry.length
     }
 
+    /// Reads the whole file from the device, and compares its checksum. Blocks.
+    pub(crate) fn is_intact(&self) -> bool {
+        let start = ScrubPosition::default();
+        Scrub { file: self.clone(), start, bytes: self.entry.length }.run().fault.is_none()
+    }
+
     /// Reads the table. Blocks.
     pub(crate) fn table<Table: DeserializeOwned>(&self) -> Result<Table, Corrupt> {
         self.entry.table.decode(&*self.content)

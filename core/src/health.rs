@@ -10,6 +10,7 @@ mod observer;
 mod recovery;
 mod state;
 
+pub use checks::ARCHIVE_AGE_MAX;
 pub use observer::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
 pub use state::{ClusterState, Fault, Member};
 

@@ -26,6 +26,7 @@ mod admission;
 mod authentication;
 mod availability;
 mod calls;
+mod clocks;
 mod excerpt;
 mod fetches;
 mod garbage;
@@ -53,6 +54,7 @@ mod tests;
 
 pub use authentication::LoginSetup;
 pub use availability::Availability;
+pub use clocks::ClockMessage;
 pub use fetches::{Fetch, Fetched, LogRead};
 pub use freshness::Freshness;
 pub use histories::Recall;
@@ -75,6 +77,7 @@ use crate::raft::{
 use crate::replica::authentication::Authentication;
 use crate::replica::availability::AvailabilityTracker;
 use crate::replica::calls::{Attempt, Calls};
+use crate::replica::clocks::Clocks;
 use crate::replica::fetches::Spools;
 use crate::replica::garbage::Garbage;
 use crate::replica::inquiries::Inquiries;
@@ -189,8 +192,8 @@ pub enum Input {
     SnapshotLoaded(Box<Snapshot>),
     /// The result of one of [`Effects::fetches`], or news of the log on disk.
     Fetched(Fetched),
-    /// The time that this node, as leader, records in the commands that it proposes from now on. It
-    /// may jump in either direction, and affects nothing else.
+    /// A reading of this node's wall clock. A leader records the time on which the voters' clocks
+    /// agree in its commands. It may jump in either direction, and affects nothing else.
     WallClock(UnixTime),
     /// The capacity of this incarnation of a node, in bytes. The driver reports the node's own at
     /// startup, and a peer's whenever it connects. Without any report, the store has no capacity.
@@ -268,8 +271,7 @@ pub enum Dropped {
 #[derive(Clone, Debug)]
 pub struct Replica {
     state: State,
-    /// The driver's latest reading of the wall clock.
-    wall_clock: UnixTime,
+    clocks: Clocks,
     /// The work of applying and responding since `effects` last began.
     work: Work,
     calls: Calls,
@@ -327,7 +329,7 @@ impl Replica {
                 acknowledged: Default::default(),
                 restored_commit,
             },
-            wall_clock: UnixTime(0),
+            clocks: Clocks::default(),
             work: Work::default(),
             queries: Queries::default(),
             writes: Writes::default(),
@@ -367,6 +369,8 @@ impl Replica {
                 self.hint(Hint::PeerLinked(node));
                 self.testify_on_link(node);
                 self.storage.repairs.on_linked(node);
+                self.storage.backfill.on_linked(node);
+                self.clocks.on_linked(node);
                 // Their withdrawals may have been lost with the old link, or with the old process.
                 for origin in self.writes.take_forwards(node) {
                     self.respond(origin, Err(admission::OVERLOADED));
@@ -411,7 +415,7 @@ impl Replica {
             Input::JobDone(result) => self.on_job_done(result),
             Input::SnapshotLoaded(snapshot) => self.load_snapshot(*snapshot),
             Input::Fetched(fetched) => self.on_fetched(fetched),
-            Input::WallClock(time) => self.wall_clock = time,
+            Input::WallClock(time) => self.clocks.on_own_clock(&self.state, time),
             Input::Capacity(node, incarnation, bytes) => {
                 self.quotas.record(&self.state, node, incarnation, bytes);
             }
@@ -486,6 +490,8 @@ impl Replica {
         self.poll_calls();
         self.effects.fetches.extend(self.spools.release(&self.state));
         self.help_repairs();
+        self.serve_backfills();
+        self.compare_clocks();
         if !has_store {
             self.update_fullness();
             self.report_limits();
@@ -552,10 +558,12 @@ impl Replica {
 
     fn on_envelope(&mut self, envelope: Envelope) {
         let Envelope { from, incarnation, to, body } = envelope;
-        // Raft must accept a leader that it does not know yet. No other non-member has a say here.
+        // Raft must accept a leader that it does not know yet, and that needs the time. No other
+        // non-member has a say here.
         let is_known = self.state.raft.configuration().members.contains_key(&from)
             || self.state.raft.leader() == Some(from);
-        let may_be_leader = matches!(body, PeerBody::Raft(_) | PeerBody::Testimony(_));
+        let may_be_leader =
+            matches!(body, PeerBody::Raft(_) | PeerBody::Testimony(_) | PeerBody::Clock(_));
         if to != self.state.config.id || !(is_known || may_be_leader) {
             return;
         }
@@ -603,6 +611,15 @@ impl Replica {
                 self.hint(Hint::Profile(from, incarnation, profile));
             }
             PeerBody::Repair(message) => self.on_repair_message(from, message),
+            PeerBody::Backfill(message) => {
+                let step = self.storage.backfill.on_message(from, message);
+                self.take_backfill_step(step);
+            }
+            PeerBody::Clock(message) => {
+                if let Some(answer) = self.clocks.on_message(&self.state, from, message) {
+                    self.send(from, PeerBody::Clock(answer));
+                }
+            }
             PeerBody::Speed(message) => self.on_speed_message(from, message),
             PeerBody::RequestTick => self.ticks.on_request(),
             PeerBody::Quota(message) => self.quotas.on_message(&self.state, from, message),

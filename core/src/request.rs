@@ -235,6 +235,26 @@ pub struct Status {
     /// node can log nothing more.
     #[serde(default)]
     pub full_disk: Option<FullDisk>,
+    /// How much of its retention this node's undo history spans. Release 0.4 does not tell. A
+    /// binary frame has it at its end, where an older client can be spared it.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::text::only")]
+    pub undo: Option<UndoStatus>,
+}
+
+/// The reach of a node's [undo history](crate::store::journal::undo) in time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UndoStatus {
+    /// For how long a change should be kept. It is 0 if the node keeps no undo history.
+    pub retention_seconds: u64,
+    /// The node has every change of this many seconds. The time in which the whole cluster was down
+    /// does not count.
+    pub reach_seconds: u64,
+    /// Whether the lack of space, or a limit on its size, has made that less than the retention.
+    pub is_cut_short: bool,
+    /// Whether the node is getting earlier changes from other members.
+    pub is_backfilling: bool,
+    /// About how many more bytes the node's disk can take before the oldest changes have to go.
+    pub spare_bytes: Option<u64>,
 }
 
 impl Status {

@@ -59,7 +59,7 @@ pub struct Directory {
     pub content: Content,
     /// Whether this incarnation has decided to create the cluster at an earlier start. Others may
     /// have counted its vote since.
-    pub is_founder: bool,
+    pub is_initial_member: bool,
     /// Whether it may lack something that its node has promised, because it was copied or moved, or
     /// because its last record was corrupt.
     pub is_doubted: bool,
@@ -313,7 +313,7 @@ fn decide_empty(
         return Decision::Stop(Refusal::ExpectedElsewhere);
     }
     // The first leader may have no quorum without this node, if both have crashed at once.
-    if directory.is_founder && !is_doubted && flags.may_create() {
+    if directory.is_initial_member && !is_doubted && flags.may_create() {
         return Decision::Create;
     }
     if existing.contains(&flags.new_cluster) {

@@ -138,6 +138,8 @@ impl SentMessage {
             | PeerBody::Quota(_) => MessageKind::Forwarded,
             PeerBody::StateCheck(_)
             | PeerBody::Repair(_)
+            | PeerBody::Clock(_)
+            | PeerBody::Backfill(_)
             | PeerBody::Speed(_)
             | PeerBody::Testimony(_) => return None,
         };

@@ -161,6 +161,28 @@ pub fn size(bytes: u64) -> String {
     format!("{:.decimals$} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
 }
 
+/// For an optional field that only human-readable formats have. In others it takes no bytes.
+pub(crate) mod only {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(crate) fn serialize<T: Serialize, S: Serializer>(
+        field: &Option<T>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        if to.is_human_readable() { field.serialize(to) } else { to.serialize_unit() }
+    }
+
+    pub(crate) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<T>, D::Error> {
+        if from.is_human_readable() {
+            Option::deserialize(from)
+        } else {
+            <()>::deserialize(from).map(|()| None)
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

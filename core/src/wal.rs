@@ -42,9 +42,11 @@ pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 pub use writer::Wal;
 
 use crate::bytes::Bytes;
+use crate::files::FileId;
 use crate::id::{EntryId, Index, WriteSeq};
 use crate::raft::{Entry, HardState, SnapshotMeta};
 use crate::store::Store;
+use crate::store::journal::StoreFiles;
 use std::fmt;
 
 /// Stored data whose checksum is valid but whose content is unknown. Another version of raft-kv
@@ -111,6 +113,27 @@ pub struct Snapshot {
     pub meta: SnapshotMeta,
     /// The state at that entry.
     pub store: Store,
+}
+
+impl Snapshot {
+    /// Reads back what [`Store::write_files`] has added to the `earlier` files, if this is the
+    /// checkpoint of a sole member. Blocks.
+    ///
+    /// Committing a checkpoint deletes the previous one and the log since. A sole member has no
+    /// other copy of those, so it must know that the new one can be read.
+    ///
+    /// # Errors
+    ///
+    /// This file does not have what was written to it.
+    pub fn read_back(&self, earlier: &StoreFiles) -> Result<(), FileId> {
+        let corrupt = self.is_only_copy().then(|| self.store.files().find_corrupt_since(earlier));
+        corrupt.flatten().map_or(Ok(()), Err)
+    }
+
+    /// Whether no other member has this state.
+    pub fn is_only_copy(&self) -> bool {
+        self.meta.configuration.members.len() == 1
+    }
 }
 
 /// A disk operation for the driver. It executes the operations of one write in order, then fsyncs

@@ -24,7 +24,7 @@ use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
 use crate::raft::Member;
-use crate::request::{Request, Response};
+use crate::request::{Reply, Request, Response, Status, UndoStatus};
 use crate::store::restore::Bump;
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::node_history::{Cursor, NodeHistory};
@@ -38,7 +38,7 @@ use std::fmt;
 /// All later versions must keep the encoding of [`Hello`], [`Welcome`] and
 /// [`Error::VersionMismatch`], and send those frames as [`HANDSHAKE_VERSION`], so that any two
 /// builds can [`negotiate`].
-pub const VERSION: u8 = 8;
+pub const VERSION: u8 = 9;
 
 /// The lowest protocol version that this build speaks.
 pub const VERSION_MIN: u8 = 7;
@@ -359,7 +359,25 @@ impl Frame {
             Self::Hello(_) | Self::Welcome(_) | Self::Goodbye(_) => HANDSHAKE_VERSION,
             Self::Announce(_) | Self::Restore(_) => 8,
             Self::Diagnostics(diagnostics) if !diagnostics.foreign_nodes.is_empty() => 8,
+            _ if self.undo_status().is_some() => 9,
             _ => VERSION_MIN,
+        }
+    }
+
+    /// The part of the frame's status that follows the rest of its binary encoding, if any.
+    fn undo_status(&self) -> Option<&UndoStatus> {
+        match self {
+            Self::Response { response: Ok(Reply::Status(status)), .. } => status.undo.as_ref(),
+            Self::StatusReport(report) => report.status.undo.as_ref(),
+            _ => None,
+        }
+    }
+
+    fn status_mut(&mut self) -> Option<&mut Status> {
+        match self {
+            Self::Response { response: Ok(Reply::Status(status)), .. } => Some(status),
+            Self::StatusReport(report) => Some(&mut report.status),
+            _ => None,
         }
     }
 
@@ -391,6 +409,9 @@ impl Frame {
         bytes.resize(headroom, 0);
         bytes.push(self.version());
         binary::append(self, &mut bytes);
+        if let Some(undo) = self.undo_status() {
+            binary::append(undo, &mut bytes);
+        }
         if checksum_bytes > 0 {
             bytes.extend(crc32fast::hash(&bytes[headroom..]).to_le_bytes());
         }
@@ -408,7 +429,15 @@ impl Frame {
         if !is_common && !(VERSION_MIN..=VERSION).contains(version) {
             return Err(DecodeError::Version(*version));
         }
-        match postcard::take_from_bytes::<Self>(body) {
+        let mut decoded = postcard::take_from_bytes::<Self>(body);
+        if *version >= 9
+            && let Ok((frame, rest)) = &mut decoded
+            && let Some(status) = frame.status_mut()
+        {
+            let (undo, later) = binary::take(rest).ok_or(DecodeError::Malformed)?;
+            (status.undo, *rest) = (Some(undo), later);
+        }
+        match decoded {
             Ok((frame, _)) if frame.version() != *version => Err(DecodeError::Malformed),
             Ok((frame @ Self::Peer(_), checksum)) => {
                 let expected = crc32fast::hash(&bytes[..bytes.len() - checksum.len()]);

@@ -239,6 +239,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: raft_kv_undo_reach_seconds{job="raft-kv", instance="db1"}
+        values: 3000x20
+      - series: raft_kv_undo_cut_short{job="raft-kv", instance="db1"}
+        values: 0x9 1x10
+    alert_rule_test:
+      - {alertname: RaftKvUndoCutShort, eval_time: 9m, exp_alerts: []}
+      - alertname: RaftKvUndoCutShort
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1}
+            exp_annotations:
+              summary: Undo on db1 reaches back only 50m 0s
+              description: Add disk space, raise --undo-size or the quota, or lower --undo-retention.
+
+  - interval: 1m
+    input_series:
       - series: raft_kv_store_used_bytes{job="raft-kv", instance="db1"}
         values: 70 70 90x18
       - series: raft_kv_store_quota_bytes{job="raft-kv", instance="db1"}

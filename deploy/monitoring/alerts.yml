@@ -162,6 +162,15 @@ groups:
           summary: "The capacity of {{ $labels.job }} forces out recent history"
           description: Paged lists and resumed watches may fail. Add memory or disk space.
 
+      - alert: RaftKvUndoCutShort
+        expr: raft_kv_undo_reach_seconds and raft_kv_undo_cut_short == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Undo on {{ $labels.instance }} reaches back only {{ $value | humanizeDuration }}
+          description: Add disk space, raise --undo-size or the quota, or lower --undo-retention.
+
       - alert: RaftKvSlowFsync
         expr: histogram_quantile(0.99, rate(raft_kv_fsync_duration_seconds_bucket[5m])) > 0.25
         for: 5m

@@ -11,6 +11,7 @@ use raft_kv_core::api::{KeyRange, Stamp, StampedChange};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::{Filter, Goal, Selection};
 use raft_kv_core::id::Revision;
+use raft_kv_core::request::UndoStatus;
 use raft_kv_core::time::UnixTime;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -246,6 +247,21 @@ pub fn folder_length(key: &[u8]) -> usize {
 pub fn detail(new: Value<'_>, previous: Option<Value<'_>>) -> String {
     let change = previous.and_then(|previous| diff::summary(previous, new));
     change.unwrap_or_else(|| new.preview()).replace(['\n', '\t'], " ")
+}
+
+/// How much time an undo history spans, such as `3 h 5 min, cut short`.
+pub fn undo_reach(undo: UndoStatus) -> String {
+    let (seconds, minutes) = (undo.reach_seconds, undo.reach_seconds / 60);
+    let span = match minutes {
+        0 => format!("{seconds} s"),
+        1..60 => format!("{minutes} min"),
+        _ => format!("{} h {} min", minutes / 60, minutes % 60),
+    };
+    match undo {
+        UndoStatus { is_backfilling: true, .. } => span + ", growing",
+        UndoStatus { is_cut_short: true, .. } => span + ", cut short",
+        _ => span,
+    }
 }
 
 #[cfg(test)]

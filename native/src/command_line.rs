@@ -158,7 +158,7 @@ struct Args {
     undo_retention: Option<Duration>,
 
     /// The most disk space for those changes, such as 10GiB. They also leave a fifth of the file
-    /// system free [default: a tenth of the disk, and no more than --quota]
+    /// system free [default: --quota if that is set, or else no limit]
     #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
     undo_size: Option<u64>,
 

@@ -336,6 +336,8 @@ impl Checker {
                 | PeerBody::Profile(_)
                 | PeerBody::Quota(_)
                 | PeerBody::Repair(_)
+                | PeerBody::Clock(_)
+                | PeerBody::Backfill(_)
                 | PeerBody::Speed(_)
                 | PeerBody::Testimony(_)
                 | PeerBody::StateCheck(_) => {}

@@ -33,6 +33,7 @@ mod triggers;
 mod undo;
 mod upgrade;
 mod values;
+mod wall_clocks;
 mod what_if;
 
 pub use counters::Counters;

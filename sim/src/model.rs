@@ -27,7 +27,7 @@ use raft_kv_core::config::Limits;
 use raft_kv_core::error::{AlarmKind, Error, Limit};
 use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
 use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::time::{ClusterTime, UnixTime};
+use raft_kv_core::time::ClusterTime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -172,7 +172,7 @@ impl Model {
         let Command { session, write, caller, time: wall_time } = command;
         let user = caller.name().cloned().map(Author::User);
         let author = if *write == Write::Tick { Some(Author::LeaseExpiry) } else { user };
-        let time = UnixTime::max(state.stamp.time, *wall_time);
+        let time = past::next_time(&state, *wall_time);
         state.stamp = Stamp { time, author: author.map(Arc::new) };
         let verdict = state.rules.may_write(caller, write, self.keys(state.revision));
         let known = session.and_then(|it| self.sessions.known_response(it, write, caller.name()));
@@ -432,8 +432,13 @@ impl Model {
         range_error: &mut Option<Error>,
     ) -> Result<TxnResult, Error> {
         let before = self.keys(state.revision);
-        let succeeded =
-            txn.compare.iter().all(|compare| keys::holds(before, &state.claims, compare));
+        let absent_since = |key: &_| {
+            let mut revisions = (state.compacted.0..=state.revision.0).rev().map(Revision);
+            let was_there = |revision: &Revision| self.keys(*revision).get(key).is_some();
+            revisions.find(|it| it.0 > 0 && was_there(it)).map_or(state.compacted, Revision::next)
+        };
+        let holds = |compare| keys::holds(before, &state.claims, compare, absent_since);
+        let succeeded = txn.compare.iter().all(holds);
         let mut results = Vec::new();
         for op in if succeeded { &txn.success } else { &txn.failure } {
             results.push(match op {

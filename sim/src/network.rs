@@ -383,6 +383,8 @@ impl fmt::Display for Packet {
             Self::Peer(Envelope { body: PeerBody::Repair(_), .. }) => write!(f, "repair"),
             Self::Peer(Envelope { body: PeerBody::Testimony(_), .. }) => write!(f, "testimony"),
             Self::Peer(Envelope { body: PeerBody::Speed(_), .. }) => write!(f, "speed check"),
+            Self::Peer(Envelope { body: PeerBody::Clock(_), .. }) => write!(f, "clock"),
+            Self::Peer(Envelope { body: PeerBody::Backfill(_), .. }) => write!(f, "backfill"),
             Self::Peer(Envelope { body: PeerBody::Quota(it), .. }) => write!(f, "quota {it:?}"),
             Self::Peer(Envelope { body: PeerBody::StateCheck(message), .. }) => {
                 write!(f, "StateCheck {message:?}")

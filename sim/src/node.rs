@@ -75,6 +75,10 @@ pub struct Node {
     pub(crate) is_undersized: bool,
     /// The node is short of memory, and has been told to empty its cache.
     pub(crate) is_short_of_memory: bool,
+    /// Whether its latest reading of the wall clock was wrong, and whether it has ever been the
+    /// sole voter with such a reading.
+    pub(crate) has_wrong_clock: bool,
+    pub(crate) was_alone_with_wrong_clock: bool,
     /// The node fails permanently when the fault phase ends.
     pub(crate) abandoned: bool,
     /// When the current pause began.
@@ -124,6 +128,8 @@ impl Node {
             disk_eighths_taken: None,
             is_undersized: false,
             is_short_of_memory: false,
+            has_wrong_clock: false,
+            was_alone_with_wrong_clock: false,
             abandoned: false,
             disk,
             paused: None,

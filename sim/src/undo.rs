@@ -51,6 +51,10 @@ pub(crate) struct UndoDisk {
     pub(crate) was_left_out: bool,
     /// What was compacted before its admission.
     pub(crate) before_admission: Revision,
+    /// If the node has a backfill, the reach of its own history and that of the backfill.
+    pub(crate) backfilled: Option<(Revision, Revision)>,
+    /// Whether any checkpoint has failed. The next one may then list no backfill.
+    pub(crate) has_had_no_room: bool,
 }
 
 impl UndoDisk {
@@ -75,6 +79,8 @@ impl UndoDisk {
             is_removed: false,
             was_left_out: false,
             before_admission: Revision(0),
+            backfilled: None,
+            has_had_no_room: false,
             random,
         }
     }
@@ -87,6 +93,7 @@ impl UndoDisk {
         let is_on = !self.random.chance(self.off_ppm);
         if !std::mem::replace(&mut self.is_on, is_on) {
             self.settings.since = log_end;
+            self.backfilled = None;
         }
         is_on.then_some(self.settings)
     }
@@ -135,7 +142,12 @@ impl UndoDisk {
         }
     }
 
-    /// The revision to which the node must reach back, unless it may drop any history.
+    /// Whether a fault may have cost the node its backfill.
+    pub(crate) fn may_lose_backfill(&self) -> bool {
+        self.is_short || self.has_corrupt_journal || self.has_had_no_room || self.room_bytes == 0
+    }
+
+    /// The revision to which the node's own history must reach back, unless it may drop any.
     pub(crate) fn required(&self) -> Option<Revision> {
         (self.is_on && !self.is_short).then_some(self.excused.max(Revision(1)))
     }

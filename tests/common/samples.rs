@@ -23,7 +23,8 @@ use raft_kv_core::raft::{
 };
 use raft_kv_core::replica::storage::DiskCapacity;
 use raft_kv_core::replica::{
-    Leadership, PeerBody, QuotaMessage, SpeedMessage, StateCheckId, StateCheckMessage, Testimony,
+    ClockMessage, Leadership, PeerBody, QuotaMessage, SpeedMessage, StateCheckId,
+    StateCheckMessage, Testimony,
 };
 use raft_kv_core::request::{
     Applied, Changed, Consistency, EntryContent, EntrySummary, FollowerProgress, FollowerStatus,
@@ -120,6 +121,7 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.extend(recovery_frames());
     frames.extend(auth_frames());
     frames.extend(reports_of_version_8());
+    frames.extend(reports_of_version_9());
     frames
 }
 
@@ -206,6 +208,24 @@ pub(crate) fn reports_of_version_8() -> Vec<(String, Frame)> {
         ("diagnostics", Frame::Diagnostics(diagnostics.into())),
     ];
     frames.map(|(name, frame)| (format!("{name} of version 8"), frame)).into()
+}
+
+/// The reports with what only version 9 can express, named after those without it.
+pub(crate) fn reports_of_version_9() -> Vec<(String, Frame)> {
+    let undo = raft_kv_core::request::UndoStatus {
+        retention_seconds: 86_400,
+        reach_seconds: 3_000,
+        is_cut_short: true,
+        is_backfilling: false,
+        spare_bytes: Some(4_096),
+    };
+    let status = Status { undo: Some(undo), ..status() };
+    let report = StatusReport { status: status.clone(), ..status_report() };
+    let frames = [
+        ("response status", Frame::Response { id: 7, response: Ok(Reply::Status(status.into())) }),
+        ("status report", Frame::StatusReport(report.into())),
+    ];
+    frames.map(|(name, frame)| (format!("{name} of version 9"), frame)).into()
 }
 
 fn auth_frames() -> Vec<(String, Frame)> {
@@ -406,6 +426,17 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     };
     bodies.push(("speed question".to_owned(), PeerBody::Speed(SpeedMessage::Question)));
     bodies.push(("speed answer".to_owned(), PeerBody::Speed(speed)));
+    bodies.push(("clock question".to_owned(), PeerBody::Clock(ClockMessage::Question(7))));
+    bodies.push((
+        "clock answer".to_owned(),
+        PeerBody::Clock(ClockMessage::Answer(7, UnixTime(1 << 50))),
+    ));
+    let backfill = |json| PeerBody::Backfill(serde_json::from_str(json).expect("it is valid"));
+    let request = r#"{"Request":{"after":1,"end":{"revision":9,"sub":0}}}"#;
+    let page = r#"{"Page":{"start":{"position":{"revision":8,"sub":2},"time":5,"made_at":6},
+        "end":{"revision":9,"sub":0},"records":[1,2],"checksum":3}}"#;
+    bodies.push(("backfill request".to_owned(), backfill(request)));
+    bodies.push(("backfill page".to_owned(), backfill(page)));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
     let space =
         QuotaMessage::Disk(DiskCapacity { size: 8192, available: 4096, is_exhausted: false });
@@ -1089,6 +1120,7 @@ fn status() -> Status {
         txn_limits: TxnLimits { operations_max: 128, bytes_max: 4_096 },
         first_cluster: LINEAGE.first_cluster,
         wall_time_lead_seconds: 3,
+        undo: None,
         waits: Waits {
             waited_us: [1, 2, 3, 4, 5],
             refused_for: Some(Wait::Checkpoint),

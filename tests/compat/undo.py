@@ -5,7 +5,7 @@ Programs: KUBE_APISERVER, KUBE_CONTROLLER_MANAGER (1.34), OPENSSL and CHROMEDRIV
 also stores.py. raft-kv must have been built with its page. SCREENSHOTS names a directory for
 pictures of that page. There is no scheduler and no kubelet, so the script marks pods as ready.
 """
-import base64, contextlib, itertools, json, os, re, subprocess, sys, threading, time
+import base64, contextlib, itertools, json, os, re, shutil, subprocess, sys, threading, time
 from pathlib import Path
 from kubernetes import Kubernetes, name, thing
 from stores import fetch, kill, main, program, same, until
@@ -183,7 +183,9 @@ class Undo:
 
     def bring_back(self, namespace):
         code, text = self.undo(namespace)
-        assert code == 0 and "\nOK (put back" in text, text[-1000:]
+        # The Events have leases, and are skipped.
+        is_back = re.search(r"put back \d+ keys at \S+ \S+, and skipped \d+ keys with a lease;", text)
+        assert code == 4 and is_back and "\nlost\t" not in text, text[-1000:]
         claim = f"{namespace}/data-orders-0 (volume {namespace}-orders)"
         assert re.search(f"volumes that still exist: .*{re.escape(claim)}", text), text[-1000:]
 
@@ -231,6 +233,19 @@ class Undo:
         self.delete_namespaces(*SHOPS)
         until("released volumes", lambda: self.volume_phases() == {"Released"}, 120)
         same(self.objects(), {})
+
+    def check_all_three_nodes_are_replaced_in_turn(self):
+        def stores():
+            nodes = json.loads(self.cli("--json", "status")[1])["nodes"]
+            return [node["status"]["store"] for node in nodes]
+
+        deleted_at = max(store["revision"] for store in stores())
+        until("a compaction", lambda: stores()[0]["compact_revision"] >= deleted_at, 180)
+        for node in range(3):
+            self.store.kill(node)
+            shutil.rmtree(self.store.data_dir(node))
+            self.store.start(node)
+            until("the backfill", lambda: {it["oldest_revision"] for it in stores()} == {1}, 120)
 
     def check_eight_are_brought_back_by_the_command_that_history_prints(self):
         for namespace in SHOPS[:8]:

@@ -1,7 +1,9 @@
 //! Tests of the wire format.
 
 use crate::heap::peak_of;
-use crate::samples::{configuration, frames, reports_of_version_8, requests, responses};
+use crate::samples::{
+    configuration, frames, reports_of_version_8, reports_of_version_9, requests, responses,
+};
 use crate::{flip_every_bit, golden, hex};
 use raft_kv_core::announcement::{ForeignNode, LastWrite, Relation};
 use raft_kv_core::api::{DEPTH_MAX, ELEMENTS_MAX};
@@ -64,6 +66,17 @@ fn downgraded_report_has_only_what_version_7_knows() {
             _ => {}
         }
         assert_eq!((downgraded(7), expected.version()), (expected, 7), "{name}");
+    }
+}
+
+#[test]
+fn downgraded_report_has_only_what_version_8_knows() {
+    for (name, mut frame) in reports_of_version_9() {
+        let is_base = |(base, _): &(String, Frame)| name == format!("{base} of version 9");
+        let (_, expected) = frames().into_iter().find(is_base).expect("there is a sample");
+        assert_eq!(frame.version(), 9);
+        frame.downgrade(8);
+        assert_eq!(frame, expected, "{name}");
     }
 }
 

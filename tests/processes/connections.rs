@@ -98,6 +98,25 @@ fn hello_of_a_newer_version_is_welcomed_at_this_version() {
 }
 
 #[test]
+fn older_client_gets_no_frame_of_a_newer_version_even_through_a_relay() {
+    let cluster = Cluster::start();
+    for (version, is_relayed) in [(VERSION_MIN, false), (VERSION_MIN, true), (VERSION, true)] {
+        block_on(async {
+            let mut socket = dial(cluster.address(1), CLIENT_PATH).await;
+            let hello = Frame::Hello(Hello { version, cluster: None, peer: None });
+            let relay = is_relayed.then_some(Frame::Relay { to: NodeId(2) });
+            let status = Frame::Request { id: 1, request: Request::Status };
+            let mut newest = 0;
+            for frame in [hello].into_iter().chain(relay).chain([status, Frame::Observe]) {
+                socket.send(Message::Binary(frame.encode().into())).await.unwrap();
+                newest = newest.max(next_frame(&mut socket).await.unwrap().version());
+            }
+            assert_eq!(newest, version);
+        });
+    }
+}
+
+#[test]
 fn older_peer_is_rejected_but_its_probe_learns_this_version() {
     let cluster = Cluster::start_with_size(1, 0);
     let ours = Some(ClusterId::of(cluster.addresses()));

@@ -51,7 +51,9 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
         start(&mut cluster, id, &["--state-check-interval", "0"]);
     }
     cluster.leader();
-    wait_until("the version rises", || status(&cluster, 3)["store"]["cluster_version"] == 4);
+    wait_until("the version rises", || {
+        status(&cluster, 3)["store"]["cluster_version"].as_u64() >= Some(4)
+    });
     take_snapshot(&cluster);
     cluster.terminate(3);
     let file = files(&cluster.data_dir(3), "snapshot-").pop().unwrap();

@@ -215,7 +215,7 @@ fn cluster_with_stale_directory() -> (Cluster, Incarnation) {
 fn originals_that_return_after_a_move_keep_serving_and_report_the_lost_writes() {
     let mut cluster = start_admitted(0);
     wait_until("the alarm is available", || {
-        cluster.report()["nodes"][0]["status"]["store"]["cluster_version"] == 4
+        cluster.report()["nodes"][0]["status"]["store"]["cluster_version"].as_u64() >= Some(4)
     });
     let originals = [1, 2, 3].map(|id| cluster.data_dir(id));
     (1..=3).for_each(|id| cluster.kill(id));

@@ -84,7 +84,10 @@ fn revert_puts_keys_back_with_the_permissions_of_its_caller() {
     ok(&cluster, "compact");
     let too_old = cli(&cluster, &ann("revert ann/ --prefix --yes"));
     assert!(too_old.code == 1 && too_old.stderr.contains("--from URL"), "{too_old:?}");
-    let result = json_lines(&cluster, &ann(&format!("revert ann/ --prefix --yes --from {url}")));
+    let output = cli(&cluster, &ann(&format!("--json revert ann/ --prefix --yes --from {url}")));
+    assert!(output.code == 4 && output.stderr.contains("--leased"), "{output:?}");
+    let result: Vec<Value> =
+        output.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(result[0], json!({ "action": "skip", "key": "ann/leased", "reason": "leased" }));
     let expected = json!([3, 1, 13, 1]);
     assert_eq!(
@@ -155,8 +158,10 @@ fn with_undo_stopped_at_the_quota() -> (Cluster, String) {
 fn a_plan_that_has_stopped_at_the_quota_is_finished_and_checked_without_any_history() {
     let (cluster, file) = with_undo_stopped_at_the_quota();
     ok(&cluster, "compact");
-    assert_eq!(cli(&cluster, "undo 9 --yes").code, 8, "the same command finds the plan");
-    let resume = format!("undo --resume {file} --yes");
+    let unknown = cli(&cluster, "undo 9 --yes");
+    assert!(unknown.code == 4 && unknown.stderr.contains(&format!("{file} --overwrite")));
+    assert_eq!(cli(&cluster, "undo 9 --yes --overwrite").code, 8, "it finds the plan again");
+    let resume = format!("undo --resume {file} --yes --overwrite");
     assert_eq!(cli(&Cluster::start_with_size(1, 0), &resume).code, 9);
     ok(&cluster, "delete other --prefix");
     ok(&cluster, "delete k1");
@@ -288,7 +293,7 @@ fn a_value_at_the_limit_is_reported_and_keeps_no_other_key_from_being_reverted()
     ok(&cluster, "set k2 small");
     ok(&cluster, "delete k --prefix");
     let revert = cli(&cluster, "revert k --prefix --revision 3 --yes");
-    assert!(revert.code == 8 && revert.stderr.contains("--max-request-bytes"), "{revert:?}");
+    assert!(revert.code == 4 && revert.stderr.contains("--max-request-bytes"), "{revert:?}");
     assert_eq!(ok(&cluster, "list"), "k2\tsmall\n");
 }
 

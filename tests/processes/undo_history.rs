@@ -92,46 +92,67 @@ fn files_that_have_only_undo_history_outlast_a_graceful_stop() {
 }
 
 #[test]
-fn node_with_a_corrupt_file_says_so_and_the_cli_asks_another() {
-    let cluster = Cluster::start();
+fn node_with_a_corrupt_file_says_so_and_gets_the_changes_from_another() {
+    let mut cluster = Cluster::start();
     for value in ["first", "second"] {
         ok(&cluster, &format!("set key {value}"));
         compact_into_journal(&cluster);
     }
-    let corruption = |id| {
-        let file = &journal(&cluster, id)[0];
+    let corrupt = |cluster: &Cluster, id| {
+        let file = &journal(cluster, id)[0];
         let mut bytes = fs::read(file).unwrap();
         bytes[3] ^= 1;
         fs::write(file, bytes).unwrap();
     };
-    let through_first = |line: &str| {
-        let output =
-            cli_command().args(["--cluster", cluster.address(1)]).args(line.split(' ')).output();
+    let through = |address: &str, line: &str| {
+        let output = cli_command().args(["--cluster", address]).args(line.split(' ')).output();
         output.map(|it| String::from_utf8([it.stdout, it.stderr].concat()).unwrap()).unwrap()
     };
-    corruption(1);
+    corrupt(&cluster, 1);
     for line in ["history key --revision 1", "history key", "history k --prefix"] {
-        assert_eq!(through_first(line).matches("PUT").count(), 2, "{line}");
+        assert_eq!(through(cluster.address(1), line).matches("PUT").count(), 2, "{line}");
     }
-    let oldest = oldest_revision(&cluster, 1).as_u64().unwrap();
-    assert!((2..22).contains(&oldest) && oldest_revision(&cluster, 2) == 1, "{oldest}");
     cluster.diagnostics(1).wait_for("a warning", |line| line.contains("file is corrupt"));
+    wait_until("the backfill", || oldest_revision(&cluster, 1) == 1);
 
-    [2, 3].into_iter().for_each(corruption);
-    assert!(through_first("diff key --revision 1").contains("starts later, at revision"));
-    assert!(through_first("history k --prefix").contains("history starts at revision"));
+    cluster.kill(1);
+    [2, 3].into_iter().for_each(|id| corrupt(&cluster, id));
+    let second = cluster.address(2);
+    assert!(through(second, "diff key --revision 1").contains("starts later, at revision"));
+    assert!(through(second, "history k --prefix").contains("history starts at revision"));
 }
 
 #[test]
-fn resynced_node_revives_nothing_from_the_log_of_the_others() {
+fn delete_can_be_undone_after_each_node_has_been_wiped_in_turn() {
+    let mut cluster = Cluster::start();
+    let value = "large".repeat(100);
+    ok(&cluster, &format!("set key {value}"));
+    ok(&cluster, "delete key");
+    compact_into_journal(&cluster);
+    for id in 1..=3 {
+        cluster.wipe(id).unwrap();
+        cluster.start_node(id);
+        cluster.wait_until_ready();
+        wait_until("the backfill", || oldest_revision(&cluster, id) == 1);
+    }
+    restart(&mut cluster);
+    ok(&cluster, "undo 3 --yes");
+    assert_eq!(ok(&cluster, "get key").trim(), value);
+}
+
+#[test]
+fn resynced_node_gets_nothing_that_was_purged() {
     let mut cluster = Cluster::start();
     ok(&cluster, "set key secret");
+    ok(&cluster, "set key public");
+    ok(&cluster, "purge --yes");
     ok(&cluster, "delete key");
-    compact(&cluster);
+    compact_into_journal(&cluster);
     cluster.wipe(3).unwrap();
     cluster.start_node(3);
     cluster.wait_until_ready();
-    assert_eq!([1, 3].map(|id| oldest_revision(&cluster, id)), [1, 3]);
+    wait_until("the backfill", || oldest_revision(&cluster, 3) == 3);
+    assert!(!ok(&cluster, "history key").contains("secret"));
 }
 
 #[test]

@@ -136,6 +136,8 @@ pub(crate) fn body(body: &PeerBody) -> String {
         ),
         PeerBody::Repair(_) => "Repair".to_owned(),
         PeerBody::Speed(_) => "Speed".to_owned(),
+        PeerBody::Clock(_) => "Clock".to_owned(),
+        PeerBody::Backfill(_) => "Backfill".to_owned(),
         PeerBody::Quota(message) => format!("Quota {message:?}"),
         PeerBody::StateCheck(message) => format!("StateCheck {message:?}"),
     }

@@ -110,14 +110,15 @@ impl Cluster {
         self.run_until_idle();
         while self.now < end {
             let deadlines = self.nodes.iter().map(|node| node.replica.deadline());
-            self.now = deadlines.fold(end, Instant::min);
+            self.advance_to(deadlines.fold(end, Instant::min));
             self.run_until_idle();
         }
     }
 
-    /// Moves only the wall clock forward. That expires undo history, but starts no periodic work.
-    pub(crate) fn advance_wall_clock(&mut self, duration: Duration) {
-        self.wall_clock.0 += micros(duration);
+    /// Moves the monotonic clock and the wall clocks forward to `now`.
+    fn advance_to(&mut self, now: Instant) {
+        self.wall_clock.0 += micros(now - self.now);
+        self.now = now;
         for node in &mut self.nodes {
             node.replica.step(self.now, Input::WallClock(self.wall_clock));
         }
@@ -156,8 +157,7 @@ impl Cluster {
     }
 
     fn tick(&mut self) {
-        self.now = self.now + BATCH_INTERVAL;
-        self.advance_wall_clock(BATCH_INTERVAL);
+        self.advance_to(self.now + BATCH_INTERVAL);
         self.run_until_idle();
     }
 

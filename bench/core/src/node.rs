@@ -25,7 +25,7 @@ const CACHE_BYTES: u64 = 16 << 20;
 const DISK_BYTES: u64 = 64 << 30;
 
 /// The default of `--undo-retention`.
-pub(crate) const UNDO_RETENTION: Duration = Duration::from_hours(24);
+pub(crate) const UNDO_RETENTION: Duration = Duration::from_secs(10);
 
 /// The size of a node and of its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

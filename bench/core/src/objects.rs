@@ -211,7 +211,7 @@ impl Client {
 
     /// Runs one round.
     fn update_and_compact(&mut self, meter: Meter<'_>) {
-        self.cluster.advance_wall_clock(UNDO_RETENTION * 2 / 5);
+        self.cluster.rest(UNDO_RETENTION * 2 / 5);
         let start = self.cluster.status().revision;
         self.update_half(meter);
         // The first round follows the compaction of the initial objects.

@@ -73,10 +73,34 @@ pub struct ChangePage {
 }
 
 impl Moment {
-    /// Whether this is a time that may select too old a state. `replaced_at` is the time of the
-    /// revision after that state. If it is far ahead of `now`, it says nothing about their order.
-    pub fn is_unreliable(self, replaced_at: UnixTime, now: UnixTime) -> bool {
-        matches!(self, Self::Time(_)) && replaced_at - now > CLOCK_SKEW_MAX
+    /// Checks that this moment, if it is a time, is known to stand for the `revision` that it has
+    /// selected. `times` are those of that revision and of the next.
+    ///
+    /// # Errors
+    ///
+    /// A clause that names the revisions whose times are in doubt.
+    pub fn check_clocks(
+        self,
+        revision: Revision,
+        [made_at, replaced_at]: [UnixTime; 2],
+        now: UnixTime,
+    ) -> Result<(), String> {
+        let next = revision.next();
+        match self {
+            Self::Time(_) if made_at.is_unknown() => Err(format!(
+                "the time of revision {revision} is unknown, because the nodes' clocks had jumped \
+                 or disagreed, so it may be later than that"
+            )),
+            Self::Time(time) if replaced_at.follows_jump() && time > made_at => Err(format!(
+                "the nodes' clocks have jumped between revisions {revision} and {next}, so the \
+                 times between those are unknown"
+            )),
+            Self::Time(_) if replaced_at - now > CLOCK_SKEW_MAX => Err(format!(
+                "the time of revision {next} is in the future, so the nodes' clocks were ahead, or \
+                 this computer's is behind"
+            )),
+            Self::Time(_) | Self::Revision(_) => Ok(()),
+        }
     }
 
     /// The revision of this moment, given the `page` that starts there.
@@ -89,15 +113,13 @@ impl Moment {
         let (Self::Time(time), since) = (self, page.since) else { return Ok(page.since) };
         if time - now > CLOCK_SKEW_MAX {
             Err("that time is in the future".to_owned())
-        } else if self.is_unreliable(page.replaced_at, now) {
-            Err("a leader's clock was ahead, or this computer's is behind".to_owned())
         } else if page.since_time == UnixTime(0) && since > Revision(1) {
             Err(format!(
                 "revision {since} was restored or imported, and the cluster may not have had it \
                  at that time"
             ))
         } else {
-            Ok(since)
+            self.check_clocks(since, [page.since_time, page.replaced_at], now).map(|()| since)
         }
     }
 }

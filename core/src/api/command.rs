@@ -20,7 +20,11 @@ use serde::{Deserialize, Serialize};
 ///
 /// A release that adds a command or a message between nodes, or changes what one does, raises this
 /// number. Release 0.4 has version 3, and the lower numbers were never published.
-pub const CLUSTER_VERSION_MAX: u32 = 4;
+pub const CLUSTER_VERSION_MAX: u32 = 5;
+
+/// The cluster version that has added the agreement on the time, the backfill of the undo history,
+/// and [`Target::AbsentSince`](crate::api::Target::AbsentSince).
+pub const UNDO_VERSION: u32 = 5;
 
 /// Identifies a write within a client session, for deduplication. See [`crate::store::session`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -263,7 +267,8 @@ pub struct Command {
     pub write: Write,
     /// Who sent the write.
     pub caller: Caller,
-    /// The leader's wall clock when it proposed the command, or 0 if it has none.
+    /// The time at which the leader proposed the command. It is 0 if the leader has no wall clock,
+    /// and [`UnixTime::UNKNOWN`] if the voters' clocks disagree.
     pub time: UnixTime,
 }
 
@@ -285,6 +290,7 @@ impl Write {
     pub fn version(&self) -> u32 {
         match self {
             Self::Raise(alarm) | Self::Disarm(alarm) if !alarm.stops_writes() => 4,
+            Self::Txn(txn) if txn.compares_absence() => UNDO_VERSION,
             Self::Txn(_)
             | Self::Compact { .. }
             | Self::Grant { .. }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 /// The time and the author of a revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stamp {
-    /// When the leader proposed it. 0 if it comes from etcd.
+    /// When the leader proposed it, unless that is [unknown](UnixTime::is_unknown). 0 if it comes
+    /// from etcd.
     pub time: UnixTime,
     /// `None` for a client with neither a log-in nor a certificate, or if the author is unknown.
     pub author: Option<Arc<Author>>,

@@ -103,6 +103,9 @@ pub enum Target {
     Lease(LeaseId),
     /// The key's [claim](Op::Claim), or 0 if it has none. It is compared as an unsigned number.
     Claim(ClaimId),
+    /// The revision since which a single key has been absent: that of its delete, or the compacted
+    /// revision if that is later. For a key that exists, it is higher than any revision.
+    AbsentSince(i64),
 }
 
 /// An operation in a transaction.
@@ -328,6 +331,12 @@ impl From<Op> for Txn {
 }
 
 impl Txn {
+    /// Whether any comparison, including a nested one, has [`Target::AbsentSince`].
+    pub(crate) fn compares_absence(&self) -> bool {
+        self.compare.iter().any(|compare| matches!(compare.target, Target::AbsentSince(_)))
+            || self.operations().any(|op| matches!(op, Op::Txn(txn) if txn.compares_absence()))
+    }
+
     /// The operations of both branches.
     pub(crate) fn operations(&self) -> impl Iterator<Item = &Op> {
         self.success.iter().chain(&self.failure)

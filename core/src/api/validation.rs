@@ -1,7 +1,9 @@
 //! Checks the form of a transaction, independently of any state.
 
 use crate::api::range::{KeyRange, Range};
-use crate::api::txn::{DEPTH_MAX, Delete, ELEMENTS_MAX, OVERLAP_MAX, Op, Put, TXNS_MAX, Txn};
+use crate::api::txn::{
+    DEPTH_MAX, Delete, ELEMENTS_MAX, OVERLAP_MAX, Op, Put, TXNS_MAX, Target, Txn,
+};
 use crate::bytes::Bytes;
 use crate::error::Error;
 
@@ -50,7 +52,13 @@ impl Txn {
         if *elements > ELEMENTS_MAX || depth > DEPTH_MAX || *txns > TXNS_MAX {
             return Err(Error::TooManyOperations);
         }
-        self.compare.iter().try_for_each(|compare| check_keys(&compare.keys))?;
+        self.compare.iter().try_for_each(|compare| match (&compare.keys, &compare.target) {
+            (KeyRange::Key(key), _) => check_key(key),
+            (_, Target::AbsentSince(_)) => Err(Error::Invalid {
+                reason: "absent_since applies to a single key, and not to a range".to_owned(),
+            }),
+            _ => Ok(()),
+        })?;
         self.operations().try_for_each(|op| match op {
             Op::Range(Range { keys, .. }) | Op::Delete(Delete { keys, .. }) => check_keys(keys),
             Op::Put(Put { key, .. }) | Op::Claim { key, .. } => check_key(key),

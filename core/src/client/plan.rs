@@ -5,13 +5,14 @@
 //! changed again afterwards. None of them holds all the steps, so a driver that keeps those in a
 //! file can handle any number.
 //!
-//! A step has the value to put back, so the writer needs no history. Its write is conditional on
-//! the version that the planner saw, so it replaces nothing that the preview has not shown, and it
-//! can be repeated after an interruption.
+//! A step has the value to put back, so the writer needs no history from before the preview. Its
+//! write is conditional on the version that the planner saw, so it replaces nothing that the
+//! preview has not shown, and it can be repeated after an interruption.
 //!
 //! This module knows nothing of the applications whose keys it writes. A driver that does may skip
 //! steps, reorder them, and divide them into [layers](Step::pause_ms) before it writes them.
 
+mod deletes;
 mod filter;
 mod journal;
 mod planner;
@@ -19,6 +20,7 @@ mod preview;
 mod rereader;
 mod writer;
 
+pub use deletes::Baseline;
 pub use filter::{Filter, Namespace};
 pub use journal::{Checkpoint, Journal};
 pub use planner::{Goal, Planner, Selection};
@@ -26,7 +28,7 @@ pub use preview::Preview;
 pub use rereader::{Difference, Rereader};
 pub use writer::{BatchId, Instruction, Writer};
 
-use crate::api::{Item, KeyRange, Op, Range, Stamp, Txn};
+use crate::api::{Item, KeyRange, Op, Range, Stamp, Txn, UNDO_VERSION};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{Incarnation, LeaseId, Revision};
@@ -112,6 +114,12 @@ pub struct Header {
     pub reread_after_ms: u32,
     /// See [`Selection::includes_taken_addresses`].
     pub includes_taken_addresses: bool,
+    /// What the preview has seen. A plan that release 0.4 has saved does not tell.
+    #[serde(default)]
+    pub baseline: Option<Baseline>,
+    /// Whether the keys may not stay unless the programs that manage them are stopped first.
+    #[serde(default)]
+    pub needs_safe_procedure: bool,
 }
 
 impl Header {
@@ -128,7 +136,14 @@ impl Header {
             warnings: Vec::new(),
             reread_after_ms: 0,
             includes_taken_addresses: selection.includes_taken_addresses,
+            baseline: None,
+            needs_safe_procedure: false,
         }
+    }
+
+    /// The baseline for a [`Writer`] at the node with this `status`, if its cluster can compare it.
+    pub fn baseline_for(&self, status: &Status) -> Option<Baseline> {
+        self.baseline.clone().filter(|_| status.store.cluster_version >= UNDO_VERSION)
     }
 
     /// Checks that a node belongs to the plan's cluster. A driver asks before each write, because

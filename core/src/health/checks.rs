@@ -25,7 +25,7 @@ const FAILOVERS_MAX: usize = 5;
 const DAY_US: u64 = 86_400_000_000;
 
 /// An archiver reports every minute, and backups are expected daily. The alerts have these limits.
-const ARCHIVE_AGE_MAX: Duration = Duration::from_mins(5);
+pub const ARCHIVE_AGE_MAX: Duration = Duration::from_mins(5);
 const BACKUP_AGE_MAX: Duration = Duration::from_hours(26);
 
 /// Runs the checks for which the source has data, and returns each with its name.
@@ -343,34 +343,62 @@ fn values(state: &ClusterState) -> Finding {
     worst(problems, "no node knows of a corrupt file")
 }
 
-/// Whether the capacity has recently forced out history.
+/// Whether the capacity has recently forced out history, or the undo history is incomplete.
 fn history(state: &ClusterState) -> Finding {
-    let undo = undo_reach(state);
+    let reach = undo_reach(state);
     let limit = state.reference.store.evicting_limit();
-    match state.reference.store.history_cut_to_seconds {
-        Some(seconds) => Level::Warn.because(
+    let evicted = state.reference.store.history_cut_to_seconds.map(|seconds| {
+        Level::Warn.because(
             "The history is cut short",
-            format!("the {limit} has forced out history older than {seconds} s; {undo}"),
+            format!("the {limit} has forced out history older than {seconds} s; {reach}"),
             &format!(
                 "paged lists and resumed watches may fail as compacted, so {}",
                 limit.remedy()
             ),
-        ),
-        None => Finding::ok(undo),
+        )
+    });
+    worst(evicted.into_iter().chain(state.statuses().filter_map(undo_problem)), &reach)
+}
+
+/// Why the undo history of a node does not span its retention, if that is a fault.
+fn undo_problem(Status { node, undo, store, .. }: &Status) -> Option<Finding> {
+    let undo = undo.as_ref()?;
+    let [reach, retention] =
+        [undo.reach_seconds, undo.retention_seconds].map(|it| span(Duration::from_secs(it)));
+    let found = format!(
+        "undo on node {node} reaches back {reach} instead of {retention}, to revision {}",
+        store.oldest_revision
+    );
+    if undo.is_backfilling {
+        let advice = "the node is getting the rest from the others, so replace or wipe no other \
+                      node until it has finished";
+        return Some(Level::Advice.because("", found, advice));
     }
+    let advice = "the node has no room for more, so give it a larger disk, raise --undo-size or \
+                  the quota if it has one, or lower --undo-retention";
+    undo.is_cut_short.then(|| Level::Warn.because("The undo history is cut short", found, advice))
 }
 
 /// How far back the nodes can undo changes.
 fn undo_reach(state: &ClusterState) -> String {
-    let statuses = state.members.iter().filter_map(|member| member.status);
-    let reaches = statuses.map(|it| (it.store.oldest_revision.0.max(1), it.node));
-    match reaches.clone().min().zip(reaches.max()) {
-        Some(((furthest, _), (nearest, node))) if furthest < nearest => {
-            format!("undo reaches back to revision {furthest}, but node {node} only to {nearest}")
-        }
-        Some(((furthest, _), _)) => format!("undo reaches back to revision {furthest}"),
-        None => "no node reports".to_owned(),
+    let reaches = state.statuses().map(|status| {
+        let seconds = status.undo.map(|undo| undo.reach_seconds);
+        (status.store.oldest_revision.0.max(1), status.node, seconds)
+    });
+    let reaches = Vec::from_iter(reaches);
+    let Some((&(furthest, _, seconds), &(nearest, node, _))) =
+        reaches.iter().min().zip(reaches.iter().max())
+    else {
+        return "no node reports".to_owned();
+    };
+    let mut text = format!("undo reaches back to revision {furthest}");
+    if let Some(seconds) = seconds.filter(|_| furthest > 1) {
+        text += &format!(" ({})", span(Duration::from_secs(seconds)));
     }
+    if furthest < nearest {
+        text += &format!(", but node {node} only to {nearest}");
+    }
+    text
 }
 
 /// Each node's client connections against its limit.
@@ -530,15 +558,14 @@ fn clocks(state: &ClusterState) -> Finding {
         {
             let skew = high.abs_diff(low) as f64 / 1e6;
             let found = format!("node {fast}'s clock is {skew:.1} s ahead of node {slow}'s");
-            let advice = "run NTP, because logs and certificates depend on the time";
+            let advice = "run NTP, because logs, certificates and the times of revisions depend on \
+                          the time";
             Level::Warn.because("The clocks differ", found, advice)
         }
         _ if lead_seconds > CLOCK_SKEW_MAX_US / 1_000_000 => Level::Warn.because(
-            "A clock was ahead",
-            format!(
-                "new revisions get a time that is {lead_seconds} s ahead of the leader's clock"
-            ),
-            "a clock was ahead, so select recent moments by --revision and not by --time",
+            "The clocks were ahead",
+            format!("the times of new revisions are unknown for another {lead_seconds} s"),
+            "the clocks were that far ahead, so select recent moments by --revision",
         ),
         _ => Finding::ok("no two clocks were found more than 1 s apart"),
     }

@@ -50,6 +50,7 @@ fn healthy(id: u64, size: u64) -> NodeReport {
         txn_limits: Default::default(),
         first_cluster: Default::default(),
         wall_time_lead_seconds: 0,
+        undo: None,
         waits: Default::default(),
         resources: Default::default(),
     };

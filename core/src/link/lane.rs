@@ -41,7 +41,7 @@ impl Lane {
                 _ => Self::Urgent,
             },
             PeerBody::Forward { .. } if bytes > SMALL_WRITE_BYTES_MAX => Self::Bulk,
-            PeerBody::Repair(_) => Self::Bulk,
+            PeerBody::Repair(_) | PeerBody::Backfill(_) => Self::Bulk,
             PeerBody::Forward { .. }
             | PeerBody::Forwarded { .. }
             | PeerBody::Inquire { .. }
@@ -49,6 +49,7 @@ impl Lane {
             PeerBody::Subscribe
             | PeerBody::RequestTick
             | PeerBody::Speed(_)
+            | PeerBody::Clock(_)
             | PeerBody::Testimony(_)
             | PeerBody::StateCheck(_)
             | PeerBody::Quota(_)

@@ -148,6 +148,11 @@ impl Replica {
             }
             Done::Probed { is_readable } => self.on_probed(is_readable),
             Done::Scanned { origin, file, lost } => self.on_scanned(origin, file, lost),
+            Done::PageRead { to, message, corrupt_journal } => {
+                self.storage.backfill.on_read();
+                self.send(to, PeerBody::Backfill(message));
+                corrupt_journal.into_iter().for_each(|file| self.on_corrupt_journal(file));
+            }
             Done::Copied { to, message, corruption } => {
                 self.storage.donor.on_answered();
                 self.send(to, PeerBody::Repair(message));

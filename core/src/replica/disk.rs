@@ -1,10 +1,11 @@
 //! Executes what the [storage](super::storage) decides about the store's files: adopts new
-//! ones, shrinks the cache and the undo history, and runs scrubs and repairs.
+//! ones, shrinks the cache and the undo history, and runs backfills, scrubs and repairs.
 
 use crate::files::{FileId, FileKind};
 use crate::id::{Index, NodeId};
 use crate::raft::Hint;
 use crate::replica::jobs::Job;
+use crate::replica::storage::backfill::BackfillStep;
 use crate::replica::storage::{
     Consequence, Copies, Donor, Message, RepairMessage, RepairStep, StorageInput,
 };
@@ -22,8 +23,12 @@ impl Replica {
                 if let Some(latest) = &mut self.snapshots.latest {
                     latest.store.adopt_files(files.clone());
                 }
+                let has_backfill = files.has_backfill();
                 self.state.store.adopt_files(files);
                 self.on_undo_removed(Removal::Corruption);
+                if has_backfill {
+                    self.storage.on_backfill_adopted(&self.state);
+                }
                 self.on_new_files();
             }
             Some(Consequence::Corruption(file)) => self.on_corruption(file),
@@ -96,15 +101,43 @@ impl Replica {
         self.on_undo_removed(Removal::Purged);
     }
 
-    /// Gives up the history for which there is no time or no space. Must follow the collection of
-    /// garbage, which may have left a gap.
+    /// Gives up the history for which there is no time or no space, and asks for what is missing.
+    /// Must follow the collection of garbage, which may have left a gap.
     pub(super) fn trim_undo(&mut self) {
         self.on_undo_removed(Removal::Gap);
-        self.state.store.expire_undo(self.wall_clock);
+        self.state.store.expire_undo(self.state.cluster_time());
         self.on_undo_removed(Removal::Expired);
         if let Some((bytes_max, reason)) = self.storage.undo_excess(&self.state) {
             self.state.store.shrink_undo(bytes_max);
+            self.storage.undo.on_new_files();
             self.on_undo_removed(reason);
+        }
+        let step = self.storage.poll_backfill(&self.state);
+        self.take_backfill_step(step);
+    }
+
+    /// Answers the requests of other members for their backfills, as far as that is possible now.
+    pub(super) fn serve_backfills(&mut self) {
+        while let step @ Some(_) = self.storage.serve_backfill(&self.state) {
+            self.take_backfill_step(step);
+        }
+    }
+
+    pub(super) fn take_backfill_step(&mut self, step: Option<BackfillStep>) {
+        match step {
+            Some(BackfillStep::Send(to, message)) => self.send(to, PeerBody::Backfill(message)),
+            Some(BackfillStep::Add(from, page)) => {
+                let now = self.state.cluster_time();
+                let fits = self.state.has_complete_state() && self.state.store.add_page(*page, now);
+                self.storage.backfill.on_page_added(&self.state, from, fits);
+            }
+            Some(BackfillStep::Flush) => self.storage.checkpoints.request_flush(),
+            Some(BackfillStep::End) => self.state.store.end_backfill(),
+            Some(BackfillStep::Read(to, request)) => {
+                let bytes_max = self.state.config.limits.snapshot_chunk_bytes;
+                self.start_job(Job::page(self.state.store.clone(), to, request, bytes_max));
+            }
+            None => {}
         }
     }
 }

@@ -57,6 +57,13 @@ impl Replica {
         askers.into_iter().for_each(|to| self.send(to, PeerBody::Speed(answer)));
     }
 
+    /// Asks the voters for their wall clocks, if that is due.
+    pub(super) fn compare_clocks(&mut self) {
+        for (to, question) in self.clocks.poll(&self.state, &self.versions) {
+            self.send(to, PeerBody::Clock(question));
+        }
+    }
+
     pub(super) fn update_availability(&mut self) {
         if self.tracker.update(&self.state, self.speed_check.is_slow()) {
             self.hint(Hint::PollVoters);

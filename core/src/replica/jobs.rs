@@ -14,8 +14,9 @@ use crate::config::Limits;
 use crate::error::Error;
 use crate::files::{Scrub, Scrubbed};
 use crate::id::{EntryId, Index, NodeId, Ticket};
-use crate::replica::storage::{RepairMessage, Request};
+use crate::replica::storage::{BackfillMessage, RepairMessage, Request, backfill};
 use crate::request::Reply;
+use crate::store::journal::PageRequest;
 use crate::store::references::{NamedValue, lost_values};
 use crate::store::watch::WatchLoad;
 use crate::store::{BYTES_PER_UNIT, CancelFlag, ReadError, Store, WorkBudget};
@@ -73,6 +74,8 @@ pub enum JobKind {
     Scan,
     /// Reads the values that another member has lost.
     Copy,
+    /// Reads a page of the undo history for another member.
+    Page,
 }
 
 impl JobKind {
@@ -120,6 +123,12 @@ enum Task {
         bytes_max: usize,
         may_resync: bool,
     },
+    Page {
+        store: Store,
+        to: NodeId,
+        request: PageRequest,
+        bytes_max: usize,
+    },
 }
 
 /// What the queries of a job read.
@@ -158,6 +167,7 @@ pub(super) enum Done {
     Probed { is_readable: bool },
     Scanned { origin: Index, file: u64, lost: Vec<NamedValue> },
     Copied { to: NodeId, message: RepairMessage, corruption: Option<CorruptFile> },
+    PageRead { to: NodeId, message: BackfillMessage, corrupt_journal: Option<u64> },
 }
 
 /// What a job has made of a query.
@@ -331,6 +341,10 @@ impl Job {
         Self(Box::new(Task::Copy { store, to, request, bytes_max, may_resync }))
     }
 
+    pub(super) fn page(store: Store, to: NodeId, request: PageRequest, bytes_max: usize) -> Self {
+        Self(Box::new(Task::Page { store, to, request, bytes_max }))
+    }
+
     /// What the job does.
     pub fn kind(&self) -> JobKind {
         match *self.0 {
@@ -343,6 +357,7 @@ impl Job {
             Task::Probe(_) => JobKind::Probe,
             Task::Scan { .. } => JobKind::Scan,
             Task::Copy { .. } => JobKind::Copy,
+            Task::Page { .. } => JobKind::Page,
         }
     }
 
@@ -391,6 +406,10 @@ impl Job {
             Task::Copy { store, to, request, bytes_max, may_resync } => {
                 let (message, corruption) = request.answer(&store, bytes_max, may_resync);
                 Done::Copied { to, message, corruption }
+            }
+            Task::Page { store, to, request, bytes_max } => {
+                let (message, corrupt_journal) = backfill::answer(&store, request, bytes_max);
+                Done::PageRead { to, message, corrupt_journal }
             }
         };
         JobResult { kind, done: Box::new(done) }

@@ -1,14 +1,14 @@
 //! The messages between replicas.
 
-use crate::api::{Caller, Session, Write};
+use crate::api::{Caller, Session, UNDO_VERSION, Write};
 use crate::binary;
 use crate::collections::bounded;
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{Incarnation, NodeId, Term, Ticket};
 use crate::raft::{Body, Message, Profile, VoteRejection};
-use crate::replica::storage::RepairMessage;
-use crate::replica::{QuotaMessage, SpeedMessage, StateCheckMessage, Testimony};
+use crate::replica::storage::{BackfillMessage, RepairMessage};
+use crate::replica::{ClockMessage, QuotaMessage, SpeedMessage, StateCheckMessage, Testimony};
 use crate::request::{Applied, Request};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -96,6 +96,10 @@ pub enum PeerBody {
     Speed(SpeedMessage),
     /// What the sender knows about the committed history.
     Testimony(Box<Testimony>),
+    /// A question about the recipient's wall clock, or the answer.
+    Clock(ClockMessage),
+    /// A request for undo history that the sender lacks, or the answer.
+    Backfill(BackfillMessage),
 }
 
 impl PeerBody {
@@ -108,6 +112,7 @@ impl PeerBody {
                 body: Body::RequestVoteReply { rejection: Some(VoteRejection::Unconfirmed), .. },
                 ..
             }) => TESTIMONY_VERSION,
+            Self::Clock(_) | Self::Backfill(_) => UNDO_VERSION,
             _ => 0,
         }
     }

@@ -28,8 +28,8 @@ const REPORTS_MAX: usize = 64;
 /// report slightly different amounts of memory.
 const TOLERANCE_DIVISOR: u64 = 16;
 
-/// Every change of the disk limit takes an entry. So that limit may be off by this fraction of its
-/// distance from the store's size, and by this fraction of itself.
+/// Every change of the disk limit takes an entry. So that limit may be too high by this fraction of
+/// its distance from the store's size, and off either way by this fraction of itself.
 const DISTANCE_DIVISOR: u64 = 8;
 const DISK_TOLERANCE_DIVISOR: u64 = 256;
 
@@ -321,7 +321,8 @@ impl Quotas {
         let smallest = sizes.min().map_or(assumed, limit_for);
         let bytes = configuration.quorum_value(available)?.min(smallest);
         let is_near = |limit: &u64| {
-            let distance = limit.abs_diff(used_bytes);
+            // A limit that is left too low would never return to what it was.
+            let distance = if *limit > bytes { limit.abs_diff(used_bytes) } else { 0 };
             limit.abs_diff(bytes)
                 <= (distance / DISTANCE_DIVISOR).max(limit / DISK_TOLERANCE_DIVISOR)
         };

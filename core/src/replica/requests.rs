@@ -248,7 +248,8 @@ impl Replica {
 
     /// As leader, appends `command` to the log with the current time.
     fn propose(&mut self, command: Command) -> Result<EntryId, Error> {
-        let command = Command { time: self.wall_clock, ..command };
+        let time = self.clocks.time_for_command(&self.state, &self.versions);
+        let command = Command { time, ..command };
         self.state.raft.propose(self.state.now, command.encode()).map_err(|error| match error {
             raft::Error::TransferInProgress => Error::Overloaded { retry_after_ms: 100 },
             error => error.into(),

@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::id::{EntryId, Index, NodeId, Term};
 use crate::raft::Raft;
 use crate::store::Store;
-use crate::time::{ClusterTime, Instant};
+use crate::time::{ClusterTime, Instant, micros};
 use std::time::Duration;
 
 /// Raft, the store, and how far the one has been applied to the other.
@@ -60,6 +60,11 @@ impl State {
     /// For how long the node has applied no command.
     pub(super) fn idle(&self) -> Duration {
         self.now - self.command_applied_at
+    }
+
+    /// A low estimate of the present cluster time, which any node can make.
+    pub(super) fn cluster_time(&self) -> ClusterTime {
+        ClusterTime(self.store.last_command_time().0.saturating_add(micros(self.idle())))
     }
 
     pub(super) fn cluster_version(&self) -> u32 {

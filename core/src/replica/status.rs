@@ -63,6 +63,7 @@ impl Replica {
             store: self.store_status(),
             disk: self.disk_health(),
             full_disk: self.full_disk(),
+            undo: Some(self.storage.undo_status(&self.state)),
             resources: Resources::default(),
             configuration: raft.configuration().clone(),
             followers: raft.inspect().followers().map(follower).collect(),

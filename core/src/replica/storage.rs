@@ -6,6 +6,7 @@
 //! |---|---|
 //! | When does a checkpoint start, and what follows if it fails? | `checkpoints` |
 //! | How far back does the undo history reach, and how large is it? | `undo` |
+//! | How does a node get the undo history that it lacks? | `backfill` |
 //! | What does a purge still have to do? | `purge` |
 //! | How much of the disk may each kind of file take? | `space` |
 //! | Who holds a clone of the store? | `clones` |
@@ -19,6 +20,7 @@
 //! obsolete. What a checkpoint writes is decided in the store's [`journal`](crate::store::journal),
 //! and what it rewrites in [`values`](crate::values).
 
+pub(super) mod backfill;
 mod checkpoints;
 mod clones;
 mod donor;
@@ -36,6 +38,7 @@ mod tests;
 mod undo;
 mod waits;
 
+pub use backfill::BackfillMessage;
 pub use clones::CloneHolder;
 pub(super) use donor::Donor;
 pub use measurement::{DiskCapacity, DiskSpace, Volume};
@@ -48,12 +51,13 @@ pub(super) use waits::{Backpressure, DiskWaits};
 
 use crate::id::Revision;
 use crate::replica::state::State;
-use crate::request::{FullDisk, Stall, ValueStatus};
+use crate::request::{FullDisk, Stall, UndoStatus, ValueStatus};
 use crate::store::Store;
 use crate::store::journal::undo::Removal;
 use crate::store::journal::{Compression, StoreFiles};
 use crate::values::CorruptFile;
 use crate::wal::{DiskWrite, LogRetention};
+use backfill::{Backfill, BackfillStep, Room};
 use checkpoints::Checkpoints;
 use clones::Clones;
 use pacing::Pacing;
@@ -69,6 +73,7 @@ use waits::{DiskTimes, Stalls};
 pub(super) struct Storage {
     pub(super) checkpoints: Checkpoints,
     pub(super) undo: Undo,
+    pub(super) backfill: Backfill,
     pub(super) clones: Clones,
     pub(super) repairs: Repairs,
     pub(super) donor: Donor,
@@ -187,6 +192,7 @@ impl Storage {
     pub(super) fn on_new_files(&mut self, store: &Store) {
         self.checkpoints.on_new_files(store);
         self.undo.on_new_files();
+        self.backfill.on_new_files(store);
         self.compression = store.compression();
     }
 
@@ -197,6 +203,7 @@ impl Storage {
             self.release_clone(CloneHolder::Checkpoint);
         }
         self.repairs.on_store_replaced();
+        self.backfill.on_history_lost();
     }
 }
 
@@ -330,14 +337,55 @@ impl Storage {
     /// Takes note that the store has given up undo history for this `reason`, if it has. Returns
     /// the last revision of that history.
     pub(super) fn on_undo_removed(&mut self, state: &State, reason: Removal) -> Option<Revision> {
-        self.undo.on_removed(state, reason, &mut self.tasks)
+        let until = self.undo.on_removed(state, reason, &mut self.tasks)?;
+        if matches!(reason, Removal::Corruption | Removal::Gap) {
+            self.backfill.on_history_lost();
+        }
+        Some(until)
+    }
+
+    /// Must follow the adoption of a checkpoint that has backfilled files.
+    pub(super) fn on_backfill_adopted(&mut self, state: &State) {
+        Undo::release_backfill(state, &mut self.tasks);
     }
 
     /// The most bytes that the undo history may take and the reason for that, if it takes more.
     pub(super) fn undo_excess(&mut self, state: &State) -> Option<(u64, Removal)> {
         self.undo.measure(state);
-        let (bytes_max, reason) = self.space.undo_bytes_max(state, self.undo.settings()?.bytes_max);
-        (self.undo.bytes() > bytes_max).then_some((bytes_max, reason))
+        let limit = self.undo.settings()?.bytes_max;
+        let is_exceeded = |(bytes_max, _): &(u64, Removal)| self.undo.bytes() > *bytes_max;
+        // This runs after every input, so it measures the keys only if that can matter.
+        Some(self.space.undo_bytes_max(state, limit, 0)).filter(is_exceeded)?;
+        let shrunk_bytes = self.undo.peak_bytes().saturating_sub(self.stored_bytes(state));
+        Some(self.space.undo_bytes_max(state, limit, shrunk_bytes)).filter(is_exceeded)
+    }
+
+    /// The next step of the node's own backfill, if one is due.
+    pub(super) fn poll_backfill(&mut self, state: &State) -> Option<BackfillStep> {
+        let settings = self.undo.settings().filter(|_| self.backfill.is_due(state))?;
+        if state.applied.index <= settings.since {
+            return None;
+        }
+        let (bytes_max, _) = self.space.undo_bytes_max(state, settings.bytes_max, 0);
+        self.backfill.poll(state, Room { used_bytes: self.undo.bytes(), bytes_max })
+    }
+
+    /// The step that answers the next request for the backfill of another member, if any.
+    pub(super) fn serve_backfill(&mut self, state: &State) -> Option<BackfillStep> {
+        let has_hung_read = self.backfill.has_requests() && self.has_hung_read(state);
+        self.backfill.serve(state, has_hung_read)
+    }
+
+    pub(super) fn undo_status(&self, state: &State) -> UndoStatus {
+        let now = state.cluster_time();
+        let retention = self.undo.settings().map(|settings| settings.retention);
+        UndoStatus {
+            retention_seconds: retention.unwrap_or_default().as_secs(),
+            reach_seconds: state.store.undo_duration(now).as_secs(),
+            is_cut_short: self.backfill.lacks_room() || state.store.is_undo_cut(now),
+            is_backfilling: self.backfill.is_active(),
+            spare_bytes: self.space.undo_spare_bytes(self.undo.bytes()),
+        }
     }
 
     /// Asks for the checkpoint that replaces the corrupt journal file with this `number`.

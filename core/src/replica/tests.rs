@@ -1,6 +1,7 @@
 //! Tests of a single node, for what the golden scripts cannot express.
 
 mod admission;
+mod backfill;
 mod cluster;
 mod cold_work;
 mod excerpt;
@@ -109,9 +110,9 @@ fn only_an_earlier_leaders_change_of_users_delays_an_administrative_request() {
 #[test]
 fn write_gets_the_leaders_wall_clock_and_evicts_no_history() {
     let mut replica = elected(Vec::new());
-    replica.step(replica.state.now, Input::WallClock(UnixTime(7)));
+    replica.step(replica.state.now, Input::WallClock(UnixTime(7_890)));
     call(&mut replica, set("a")).unwrap();
-    assert_eq!(replica.state.store.time_of(replica.state.store.revision()), UnixTime(7));
+    assert_eq!(replica.state.store.time_of(replica.state.store.revision()), UnixTime(7_000));
     assert_eq!(replica.status().store.history_cut_to_seconds, None);
 }
 

@@ -133,7 +133,7 @@ fn only_init_creates_a_cluster_where_that_is_forbidden_or_data_is_known_to_have_
     let all_empty = || vec![said(empty(2)), said(empty(3))];
     for (bootstrap, directory) in [
         (Bootstrap::Forbidden, blank()),
-        (Bootstrap::Forbidden, Directory { is_founder: true, ..blank() }),
+        (Bootstrap::Forbidden, Directory { is_initial_member: true, ..blank() }),
         (Bootstrap::Unanimous, Directory { has_quarantined_data: true, ..blank() }),
     ] {
         check(&Flags { bootstrap, ..flags(3) }, &directory, [(all_empty(), Wait(Awaited::Init))]);
@@ -145,11 +145,11 @@ fn only_init_creates_a_cluster_where_that_is_forbidden_or_data_is_known_to_have_
 
 #[test]
 fn founder_goes_on_after_a_crash_unless_its_directory_is_doubted() {
-    let founder = Directory { is_founder: true, ..blank() };
+    let initial = Directory { is_initial_member: true, ..blank() };
     let cases =
         [(vec![], Create), (vec![said(idle(2, NEW))], Create), (vec![STALE], awaits(&[2, 3]))];
-    check(&flags(3), &founder, cases);
-    check(&flags(3), &Directory { is_doubted: true, ..founder }, [(vec![], awaits(&[2, 3]))]);
+    check(&flags(3), &initial, cases);
+    check(&flags(3), &Directory { is_doubted: true, ..initial }, [(vec![], awaits(&[2, 3]))]);
 }
 
 #[test]

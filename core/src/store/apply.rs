@@ -46,7 +46,7 @@ impl Store {
     ) -> Result<(Index, Result<Outcome, Error>), CorruptFile> {
         self.jump_if_awaited(command.time);
         self.leases.clock = self.leases.clock_at(time);
-        self.stamps.begin(command);
+        self.stamps.begin(command, self.settings.cluster_version);
         let Command { session, write, caller, .. } = command;
         let permitted = self.authorize_write(caller, write).map_err(Failure::Auth);
         let execute = |store: &mut Self| match permitted {
@@ -108,7 +108,7 @@ impl Store {
         ending.truncate(room as usize);
         for id in ending {
             self.leases.clock = clock;
-            self.stamps.begin(tick);
+            self.stamps.begin(tick, self.settings.cluster_version);
             self.revoke(id);
         }
         true

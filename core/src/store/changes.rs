@@ -1,7 +1,7 @@
 //! Reads what has changed in a key range since a revision or a time, and who changed it. The read
 //! continues into the [undo history](super::journal::undo).
 
-use crate::api::{ChangePage, ChangeQuery, Failure, Moment, StampedChange};
+use crate::api::{ChangePage, ChangeQuery, Command, Failure, Moment, StampedChange};
 use crate::config::Limits;
 use crate::id::Revision;
 use crate::store::Store;
@@ -18,8 +18,13 @@ impl Store {
         self.stamps.current.time
     }
 
+    /// What [`Store::wall_time`] would be after `command`.
+    pub(crate) fn wall_time_after(&self, command: &Command) -> UnixTime {
+        self.stamps.time_for(command, self.settings.cluster_version)
+    }
+
     /// How far [`Store::wall_time`] is ahead of the time in the last command. That is more than the
-    /// skew between nodes only after a leader's clock was wrong.
+    /// skew between nodes only after most clocks were wrong.
     pub fn wall_time_lead(&self) -> Duration {
         self.wall_time() - self.stamps.proposed_at
     }
@@ -167,7 +172,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{Command, Condition, KeyRange, Write};
+    use crate::api::{Condition, KeyRange, Write};
     use crate::id::{Incarnation, Index};
 
     #[test]

@@ -100,6 +100,13 @@ impl<'a> Comparisons<'a> {
                 let claim = version.and_then(|version| store.claims.get(&version.key));
                 claim.copied().unwrap_or_default().cmp(operand)
             }
+            Target::AbsentSince(_) if version.is_some() => Ordering::Greater,
+            Target::AbsentSince(operand) => {
+                // Whether a compacted tombstone is still there differs between nodes.
+                let tombstone = store.mvcc.newest(compare.keys.start());
+                let deleted_at = tombstone.map(|it| it.position.revision).unwrap_or_default();
+                deleted_at.max(store.compact_revision()).0.cast_signed().cmp(operand)
+            }
             Target::Value(operand) => {
                 match version.map(|version| compare.compared_value(version)) {
                     Some(Some(value)) => self.order_of(value, operand, store, budget)?,

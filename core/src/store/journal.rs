@@ -22,7 +22,8 @@
 //! for example on a full disk, frees them anyway. That leaves a *gap*: the undo history before it
 //! is lost, and the next checkpoint starts over with a new base.
 //!
-//! The files are local to a node, and no write depends on them.
+//! The files are local to a node, and no write depends on them. What a node lacks of the undo
+//! history, it gets from the other members as a *backfill*, in files that no restart reads.
 //!
 //! | Module | Contents |
 //! |---|---|
@@ -30,14 +31,19 @@
 //! | `tables` | The leases, sessions, claims and users, as differences between checkpoints |
 //! | `files` | The files of a store, and which of them are still needed |
 //! | `checkpoint` | Writes a checkpoint's files |
-//! | `load` | Reads them at a restart |
+//! | `manifest`, `load` | Lists them in a snapshot; reads them at a restart |
 //! | [`undo`] | How far back the undo history reaches |
-//! | `read` | Reads compacted changes |
+//! | `read`, `cursor` | Reads compacted changes; finds their files and blocks |
+//! | `backfill`, `page` | The changes that came from other members; their form on the way |
 
+mod backfill;
 mod checkpoint;
+mod cursor;
 mod files;
 mod format;
 mod load;
+mod manifest;
+mod page;
 mod read;
 mod size;
 mod tables;
@@ -45,6 +51,8 @@ pub mod undo;
 
 pub(super) use files::Journal;
 pub use files::StoreFiles;
-pub(crate) use load::{LoadError, Manifest};
+pub(crate) use load::LoadError;
+pub(crate) use manifest::Manifest;
+pub(crate) use page::{Coverage, Page, PageRequest};
 pub(super) use read::Reader;
 pub use size::Compression;

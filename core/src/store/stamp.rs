@@ -1,10 +1,12 @@
 //! Records who made each revision, and when.
 //!
-//! The leader puts its wall clock into every command. The store keeps the highest of these times,
-//! so the times of revisions never decrease, whatever the clocks do. No command depends on them.
+//! The leader puts the time on which the voters agree into every command. The store keeps the
+//! highest of these times, so the times of revisions never decrease, whatever the clocks do. While
+//! that is far ahead of the commands, it counts as [unknown](UnixTime::is_unknown). No command
+//! depends on any of these times.
 
-use crate::api::{Author, Command, Name, Stamp, Write};
-use crate::time::UnixTime;
+use crate::api::{Author, Command, Name, Stamp, UNDO_VERSION, Write};
+use crate::time::{CLOCK_TOLERANCE, UnixTime};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -36,10 +38,21 @@ pub(super) struct Stamps {
 }
 
 impl Stamps {
-    /// Makes the stamp for the changes of `command`.
-    pub(super) fn begin(&mut self, command: &Command) {
-        self.current.time = self.current.time.max(command.time);
-        if command.time != UnixTime(0) {
+    /// The time of the changes of `command`, in a cluster at this `version`.
+    pub(super) fn time_for(&self, command: &Command, version: u32) -> UnixTime {
+        let latest = self.current.time;
+        let is_ahead = latest - command.time > CLOCK_TOLERANCE && command.time != UnixTime(0);
+        if is_ahead && version >= UNDO_VERSION {
+            latest.to_unknown()
+        } else {
+            latest.max(command.time)
+        }
+    }
+
+    /// Makes the stamp for the changes of `command`, in a cluster at this `version`.
+    pub(super) fn begin(&mut self, command: &Command, version: u32) {
+        self.current.time = self.time_for(command, version);
+        if command.time != UnixTime(0) && command.time != UnixTime::UNKNOWN {
             self.proposed_at = command.time;
         }
         let author = match command.write {

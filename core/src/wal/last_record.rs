@@ -4,7 +4,7 @@
 //! record was never acknowledged, while a corrupt one may have been.
 //!
 //! A power cut leaves each sector either written or with its previous content. A record is
-//! therefore corrupt if its damage is in a sector that is known to be written. In any doubt it
+//! therefore corrupt if the fault is in a sector that is known to be written. In any doubt it
 //! counts as torn, because an ordinary power cut must not need an operator.
 //!
 //! The previous content of a recycled segment can be anything, even the new content but for one
@@ -78,7 +78,7 @@ fn expected_header(header: &[u8; HEADER_BYTES], tail: &Tail) -> [u8; HEADER_BYTE
 }
 
 /// Whether the checksum holds once the header has the expected fields, and the length of the body
-/// that follows it. The damage is then in those fields.
+/// that follows it. The fault is then in those fields.
 fn is_valid_with_expected_header(rest: &[u8], salt: u32, tail: &Tail) -> bool {
     let Some((header, body)) = rest.split_first_chunk() else { return false };
     let mut expected = expected_header(header, tail);

@@ -9,6 +9,11 @@ impl Frame {
     /// Removes from a node's frame what the protocol `version` of its connection cannot express.
     /// The other side would fail to decode the whole frame.
     pub fn downgrade(&mut self, version: u8) {
+        if version < 9
+            && let Some(status) = self.status_mut()
+        {
+            status.undo = None;
+        }
         if version >= 8 {
             return;
         }

@@ -132,6 +132,7 @@ impl Review {
         } else if self.deletes_object || !self.entries.is_empty() {
             header.reread_after_ms = REREAD_AFTER_MS;
         }
+        header.needs_safe_procedure = self.risks.needs_safe_procedure();
         header.warnings = self.risks.warnings();
         order::place(self.steps, &layers, &skips)
     }

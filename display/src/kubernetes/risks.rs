@@ -40,6 +40,13 @@ impl Risks {
         }
     }
 
+    /// Whether any warning advises to stop the controllers.
+    pub(super) fn needs_safe_procedure(&self) -> bool {
+        [Risk::Encrypted, Risk::NamespaceBeingDeleted, Risk::DependentsUnprotected]
+            .iter()
+            .any(|risk| self.0.contains_key(risk))
+    }
+
     pub(super) fn warnings(self) -> Vec<String> {
         let warning = |(risk, (count, names)): (Risk, (usize, Vec<String>))| {
             let (subject, advice) = risk.texts();

@@ -416,13 +416,13 @@ fn stamp_as_text(Stamp { time, author }: &Stamp) -> String {
         Some(Author::LeaseExpiry) => "(lease expired)".to_owned(),
         None => "-".to_owned(),
     };
-    format!("{}\t{user}", if time.0 == 0 { "-".to_owned() } else { format_time(*time) })
+    format!("{}\t{user}", time.known().map_or("-".to_owned(), format_time))
 }
 
 /// Adds the fields of a stamp to `object`.
 fn stamp_as_json(mut object: Json, Stamp { time, author }: &Stamp) -> Json {
     let user = if let Some(Author::User(name)) = author.as_deref() { Some(name) } else { None };
-    object["time"] = json!((time.0 > 0).then(|| format_time(*time)));
+    object["time"] = json!(time.known().map(format_time));
     object["user"] = json!(user);
     object["lease_expired"] = json!(author.as_deref() == Some(&Author::LeaseExpiry));
     object

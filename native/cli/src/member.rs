@@ -1,6 +1,7 @@
 //! `raft-cli member` and `raft-cli transfer`: membership changes and leadership transfer.
 
 mod address;
+mod history;
 mod set;
 
 use super::error::CliError;
@@ -173,7 +174,18 @@ pub(super) async fn run(
             options,
         ),
     };
-    print_change(&change, &request(client, &change, options.dry_run).await?, output)
+    if options.dry_run {
+        return print_change(&change, &request(client, &change, true).await?, output);
+    }
+    execute(client, &change, output).await
+}
+
+/// Makes `change`, and prints its result.
+async fn execute(client: &Client, change: &Change, output: &Output) -> Result<(), CliError> {
+    if let Change::Remove(node) | Change::Replace { node, .. } = change {
+        history::await_backfill(client, *node, output).await;
+    }
+    print_change(change, &request(client, change, false).await?, output)
 }
 
 async fn request(client: &Client, change: &Change, dry_run: bool) -> Result<Changed, CliError> {

@@ -169,14 +169,13 @@ impl<'a> Past<'a> {
         Ok(if self.state.is_some() { Goal::RevertToState(to) } else { Goal::Revert(to) })
     }
 
-    /// Makes a plan, and passes each of its parts to `visit`. Returns whether the selection has
-    /// [matched](Planner::has_matched) anything.
+    /// Makes a plan, and passes each of its parts to `visit`. Returns the finished planner.
     pub(super) async fn plan(
         &mut self,
         selection: Selection,
         limits: TxnLimits,
         mut visit: impl FnMut(Vec<Step>) -> Result<(), CliError>,
-    ) -> Result<bool, CliError> {
+    ) -> Result<Planner, CliError> {
         let state = self.state.take().filter(|_| matches!(selection.goal, Goal::RevertToState(_)));
         let first = selection.goal.since();
         let mut planner = Planner::new(selection, limits, PART_BYTES_MAX);
@@ -199,7 +198,7 @@ impl<'a> Past<'a> {
             }
         }
         self.progress.erase();
-        Ok(planner.has_matched())
+        Ok(planner)
     }
 
     /// Reports how far `page` is, in a read of the changes after `first`.

@@ -95,7 +95,7 @@ impl ArchiveArgs {
     /// The URL or the identity is invalid.
     pub fn open(&self, url: &str) -> Result<Archive, BackupError> {
         let archive = Archive::open(url, Keys::for_reading(self.identity.as_deref())?)?;
-        Ok(archive.patient(|error| {
+        Ok(archive.retrying(|error| {
             use std::io::Write as _;
             let _ = writeln!(std::io::stderr(), "warning: retrying for 5 minutes: {error}");
         }))

@@ -7,8 +7,8 @@ use raft_kv_client::ClientError;
 use raft_kv_core::health::{Health, Level};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::{Configuration, DiskHealth, RoleName};
-use raft_kv_core::request::StoreStatus;
-use raft_kv_net::clock::wall_time;
+use raft_kv_core::request::{Status, StoreStatus};
+use raft_kv_display::history;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -104,14 +104,13 @@ fn version(node: &Node) -> Option<String> {
     Some(diagnostics.settings.version.clone())
 }
 
-/// The oldest revision to which a node can undo changes, and its age if that is known.
-fn undo_reach(store: &StoreStatus) -> String {
-    let revision = store.oldest_revision.0.max(1);
-    if store.oldest_time.0 == 0 {
-        return revision.to_string();
+/// The oldest revision to which a node can undo changes, and what that is in time.
+fn undo_reach(status: &Status) -> String {
+    let revision = status.store.oldest_revision.0.max(1);
+    match status.undo.filter(|_| revision > 1) {
+        Some(undo) => format!("{revision} ({})", history::undo_reach(undo)),
+        None => revision.to_string(),
     }
-    let minutes = (wall_time() - store.oldest_time).as_secs() / 60;
-    format!("{revision} ({} h {} min ago)", minutes / 60, minutes % 60)
 }
 
 /// How much of its nearest limit the store uses, and which limit that is.
@@ -141,7 +140,7 @@ fn print_table(survey: &Survey) -> io::Result<()> {
             status.map(|status| size(status.store.bytes)),
             status.and_then(|status| limit_use(&status.store)),
             status.map(|status| size(status.store.undo_bytes)),
-            status.map(|status| undo_reach(&status.store)),
+            status.map(undo_reach),
         ];
         rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
     }

@@ -34,9 +34,9 @@ Examples:
   raft-cli undo 17
   raft-cli undo 210..245 --namespace shop
   raft-cli undo 30m..10m --by ann --match 'app/*' --dry-run
-Shows what it will write, and asks. A key with a later change is a conflict. Such keys, and those
-that change after the preview, are listed and left alone, and the exit code is then 4. Keys of locks
-and elections are never written. Kubernetes' objects return owners first, and their namespace last.
+Shows what it will write, and asks. A key with a later change is a conflict. Such keys, those that
+change after the preview, and those with a lease are listed and left alone, and the exit code is
+then 4. Keys of locks and elections are never written. Kubernetes' objects return owners first.
 At the end the keys are read again, and the exit code is 4 too if any was deleted or replaced. The
 plan is saved before its first write, so it can be finished after an interruption, whatever has been
 compacted. An undo makes revisions, which can be undone.";
@@ -57,12 +57,13 @@ pub(super) struct UndoArgs {
     #[arg(value_name = "REVISION[..REVISION]", value_parser = parse_span)]
     #[arg(required_unless_present = "resume", value_delimiter = ',')]
     span: Vec<(Moment, Option<Moment>)>,
-    /// Put keys back even if they have later changes
+    /// Put keys back even if they have later changes. With --resume, create the missing keys even
+    /// if the history since the preview is gone
     #[arg(long)]
     overwrite: bool,
     /// Finish the saved plan of an undo or a revert
     #[arg(long, value_name = "FILE")]
-    #[arg(conflicts_with_all = ["span", "overwrite", "leased", "conflicting_services"])]
+    #[arg(conflicts_with_all = ["span", "leased", "conflicting_services"])]
     #[arg(conflicts_with_all = ["KeyFilterArgs", "by", "deletes"])]
     resume: Option<PathBuf>,
     #[command(flatten)]
@@ -95,6 +96,9 @@ struct PlanArgs {
     /// Do not ask
     #[arg(long, short)]
     yes: bool,
+    /// Confirm for --yes that Kubernetes' controllers are stopped, where the preview advises that
+    #[arg(long, requires = "yes")]
+    controllers_stopped: bool,
     /// Keep the plan here until it is finished [default: ~/.local/state/raft-kv]
     #[arg(long, value_name = "DIR", env = "RAFT_PLAN_DIR", hide_env_values = true)]
     plan_dir: Option<PathBuf>,
@@ -119,7 +123,7 @@ fn parse_span(text: &str) -> Result<(Moment, Option<Moment>), String> {
 
 pub(super) async fn undo(args: UndoArgs, client: &Client, output: &Output) -> Result<(), CliError> {
     let UndoArgs { span, overwrite, resume, plan, filter, source } = args;
-    let run = Run::new(plan, client, output).await?;
+    let run = Run { overwrites: overwrite, ..Run::new(plan, client, output).await? };
     if let Some(path) = resume {
         return run.finish(PlanFile::open(&path, run.status.txn_limits, run.args.yes)?).await;
     }
@@ -175,13 +179,16 @@ struct Run<'a> {
     client: &'a Client,
     output: &'a Output,
     status: Status,
+    /// Whether the operator accepts that later changes are lost.
+    overwrites: bool,
 }
 
 impl<'a> Run<'a> {
     async fn new(args: PlanArgs, client: &'a Client, output: &'a Output) -> Result<Self, CliError> {
         // Any node has a status, but only one of a working cluster answers a read.
         let _ = respond(client, Read::Lease { id: LeaseId(1), keys: false }.into()).await?;
-        Ok(Self { args, client, output, status: client.call(Request::Status).await? })
+        let status = client.call(Request::Status).await?;
+        Ok(Self { args, client, output, status, overwrites: false })
     }
 
     /// Makes the plan, unless the same `command` has left an unfinished one. Returns `None` if the
@@ -226,8 +233,9 @@ impl<'a> Run<'a> {
                 draft.add(step)
             })
         };
-        let has_changes = past.plan(selection.clone(), limits, add_part).await?;
-        if !has_changes && !self.reverts_existing_key(&selection).await? {
+        let planner = past.plan(selection.clone(), limits, add_part).await?;
+        header.baseline = Some(planner.baseline().clone());
+        if !planner.has_matched() && !self.reverts_existing_key(&selection).await? {
             return Ok(None);
         }
         while let Some(read) = review.next_read() {
@@ -269,6 +277,8 @@ impl<'a> Run<'a> {
         if plan.preview.writes() > 0 {
             if !self.args.yes {
                 confirm()?;
+            } else if plan.header.needs_safe_procedure && !self.args.controllers_stopped {
+                return Err(unsafe_without_procedure());
             }
             // One transaction is never half done, so it also works without a writable directory.
             let saved = plan.save();
@@ -307,7 +317,7 @@ impl<'a> Run<'a> {
             lines.push(summary);
             let _ = writeln!(io::stderr(), "{}", lines.join("\n"));
         }
-        for warning in &plan.header.warnings {
+        for warning in plan.header.warnings.iter().chain(&preview.space_warning(&self.status)) {
             warn(&raft_kv_display::escape::text(warning.as_bytes()));
         }
         Ok(())
@@ -320,7 +330,7 @@ impl<'a> Run<'a> {
         self.output.line(&object, &line(step))
     }
 
-    /// Prints the result. It is an error unless all keys that the operator has asked for are back.
+    /// Prints the result. It is an error unless all keys of the plan are back.
     fn report(&self, outcome: &Outcome, journal: &Journal) -> Result<(), CliError> {
         let mut done = outcome.written(journal);
         for (reason, count) in &outcome.skipped {
@@ -330,7 +340,7 @@ impl<'a> Run<'a> {
                 Skip::AddressTaken => "whose address is in use",
                 Skip::OwnerSkipped => "whose owner is skipped",
                 Skip::TooLarge => "too large for a conditional write",
-                Skip::Leased => "with a lease, which --leased includes",
+                Skip::Leased => "with a lease",
                 Skip::LeaseEnded => "whose lease has ended",
                 Skip::Lock => "of locks or elections",
             };
@@ -353,16 +363,23 @@ impl<'a> Run<'a> {
         if advice.is_empty() {
             return Ok(());
         }
-        let limit = self.status.txn_limits.bytes_max;
-        let error = match outcome.skipped_for(Skip::TooLarge) {
-            0 => Error::ConditionFailed { revision: None },
-            _ => Error::TooLarge { limit, actual: limit.saturating_add(1) },
-        };
-        Err(CliError::reworded(&error.into(), format!("{done}; {}", advice.join("; "))))
+        Err(incomplete(format!("{done}; {}", advice.join("; "))))
     }
 }
 
-/// What to do about each kind of key that is not back, although the operator has asked for it.
+/// The error for a plan that has not brought back all its keys.
+fn incomplete(message: String) -> CliError {
+    CliError::reworded(&Error::ConditionFailed { revision: None }.into(), message)
+}
+
+fn unsafe_without_procedure() -> CliError {
+    let message = "nothing was written, because Kubernetes' controllers may delete or replace \
+                   these objects again; stop kube-controller-manager and the operators that manage \
+                   them, and add --controllers-stopped, or leave out --yes to be asked";
+    incomplete(message.to_owned())
+}
+
+/// What to do about each kind of key that is not back.
 fn advice(outcome: &Outcome) -> Vec<String> {
     let has_skipped = |reason| outcome.skipped_for(reason) > 0;
     let remedies = [
@@ -377,6 +394,12 @@ fn advice(outcome: &Outcome) -> Vec<String> {
             "create the skipped Services anew, or put them back as they were with \
              --conflicting-services",
         ),
+        (has_skipped(Skip::Leased), "add --leased if the keys with a lease should go back too"),
+        (
+            has_skipped(Skip::LeaseEnded) || has_skipped(Skip::Lock),
+            "leave locks and the keys of ended leases to the programs that own them",
+        ),
+        (has_skipped(Skip::OwnerSkipped), "the dependents return with their owners"),
     ];
     let needed = remedies.into_iter().filter(|(applies, _)| *applies);
     let losses = outcome.losses("run the command again (an undo with --overwrite)");

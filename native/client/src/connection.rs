@@ -8,9 +8,11 @@ use raft_kv_core::api::Secret;
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::request::{Request, Status};
-use raft_kv_core::wire::{CLIENT_FRAME_BYTES_CEILING, Credentials, Frame, Hello, VERSION, Welcome};
+use raft_kv_core::wire::{CLIENT_FRAME_BYTES_CEILING, Credentials, Frame, Hello, Welcome};
 use raft_kv_net::tls::{self, Connector, Stream};
-use raft_kv_net::websocket::{self, Encoding, Socket, next_frame, next_frame_unless_silent};
+use raft_kv_net::websocket::{
+    self, Dialect, Encoding, Socket, next_frame, next_frame_unless_silent,
+};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -50,10 +52,11 @@ impl Connection {
         address: &str,
         options: &ConnectOptions,
         cluster: Option<ClusterId>,
-        form: Encoding,
+        form: impl Into<Dialect>,
         deadline: Instant,
         connect_timeout: Duration,
     ) -> Result<Self, ClientError> {
+        let form = form.into();
         let remaining = || deadline.saturating_duration_since(Instant::now());
         let mut failure = unreachable(address, "timed out");
         let lookup_timeout = connect_timeout.max(remaining() / 2).min(remaining());
@@ -136,14 +139,14 @@ impl Connection {
         socket_addr: SocketAddr,
         options: &ConnectOptions,
         cluster: Option<ClusterId>,
-        form: Encoding,
+        form: Dialect,
     ) -> Result<(Socket, Frame), ClientError> {
         let tcp = TcpStream::connect(socket_addr).await;
         let tcp = tcp.map_err(|error| io_failure(address, &error))?;
         let config = websocket::config(CLIENT_FRAME_BYTES_CEILING, READ_BUFFER_BYTES);
         let mut socket = open_websocket(tcp, address, CLIENT_PATH, options, config).await?;
-        let hello = Frame::Hello(Hello { version: VERSION, cluster, peer: None });
-        let sent = socket.send(websocket::encode(&hello, form)).await;
+        let hello = Frame::Hello(Hello { version: form.version, cluster, peer: None });
+        let sent = socket.send(websocket::encode(&hello, form.encoding)).await;
         sent.map_err(|error| unreachable(address, error.to_string()))?;
         let first = websocket::receive_hello_response(&mut socket).await;
         let first = first.map_err(|error| unreachable(address, describe(error)))?;

@@ -145,6 +145,30 @@ pub async fn with_send_timeout(
     }
 }
 
+/// The form of the frames that the other side of a connection can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dialect {
+    /// Their encoding.
+    pub encoding: Encoding,
+    /// The highest protocol version.
+    pub version: u8,
+}
+
+impl From<Encoding> for Dialect {
+    /// All that this build speaks.
+    fn from(encoding: Encoding) -> Self {
+        Self { encoding, version: VERSION }
+    }
+}
+
+impl Dialect {
+    /// Encodes what this dialect can express of a node's `frame`.
+    pub fn encode(self, mut frame: Frame) -> Message {
+        frame.downgrade(self.version);
+        encode(&frame, self.encoding)
+    }
+}
+
 /// Encodes a frame as a WebSocket message.
 pub fn encode(frame: &Frame, encoding: Encoding) -> Message {
     match encoding {

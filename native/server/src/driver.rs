@@ -54,7 +54,6 @@ use raft_kv_core::replica::{Effects, Input, LoginSetup, Replica};
 use raft_kv_core::request::{Reply, Resources};
 use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::telemetry::Collector;
-use raft_kv_core::time::UnixTime;
 use raft_kv_core::values::CorruptFile;
 use raft_kv_net::clock::{Clock, wall_time};
 use raft_kv_net::password::random_bytes;
@@ -301,8 +300,7 @@ impl Driver {
         disk: &mut watch::Receiver<DiskState>,
     ) {
         let now = self.clock.now();
-        // Times are shown in milliseconds, and a shown time must select its own revision.
-        self.replica.step(now, Input::WallClock(UnixTime(wall_time().0 / 1_000 * 1_000)));
+        self.replica.step(now, Input::WallClock(wall_time()));
         let DiskState { durable, is_full } = *disk.borrow_and_update();
         if durable > self.reported.durable {
             self.replica.step(now, Input::Persisted(durable));

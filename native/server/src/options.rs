@@ -76,8 +76,8 @@ pub struct NodeOptions {
     /// For how long this node keeps a change in its undo history after the history has lost it,
     /// counted from the change. With zero it keeps none, and removes the files.
     pub undo_retention: Duration,
-    /// The most bytes that the undo history may take. By default, that is a tenth of the disk, and
-    /// no more than the quota.
+    /// The most bytes that the undo history may take. By default, only the quota and the free
+    /// space bound it.
     pub undo_bytes: Option<u64>,
     /// The memory for caching large values in bytes, unless it follows the node's memory. The cache
     /// shrinks when the keys need the memory.

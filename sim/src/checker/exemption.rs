@@ -35,6 +35,9 @@ pub(crate) enum Exemption {
     /// The time at which a lease ends is not checked once a command has set a clock, because leases
     /// rely on a bound on clock drift.
     ClockSetByCommand,
+    /// The times of a node's commands are not checked once it has been the sole voter with a wrong
+    /// wall clock. No other clock could contradict that one.
+    AloneWithWrongClock,
     /// An abandoned Unlock starts no further write once its client has called Lock again. Its node
     /// could not tell it from a new Unlock.
     UnlockAfterNextLock,

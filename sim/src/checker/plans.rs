@@ -16,10 +16,13 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(crate) enum PlanReport {
     Started,
-    Previewed(Box<Selection>, TxnLimits, Vec<Step>),
+    /// With the revision of its baseline, if the cluster can compare that.
+    Previewed(Box<Selection>, TxnLimits, Vec<Step>, Option<Revision>),
     Sent(Write),
     Skipped(Vec<Step>),
-    Finished { was_interrupted: bool },
+    Finished {
+        was_interrupted: bool,
+    },
 }
 
 #[derive(Clone, Debug, Default)]
@@ -29,9 +32,10 @@ pub(super) struct Plans {
     previewed: Index,
     since: Revision,
     steps: Arc<[Step]>,
+    baseline: Option<Revision>,
     skipped: BTreeSet<Bytes>,
     /// The writes that may still be executed, even after their plan, each with that plan.
-    sent: Vec<(Write, Arc<[Step]>)>,
+    sent: Vec<(Write, Arc<[Step]>, Option<Revision>)>,
 }
 
 impl Plans {
@@ -43,7 +47,8 @@ impl Plans {
     ) -> Check {
         match report {
             PlanReport::Started => (self.started, self.skipped) = (model.last(), BTreeSet::new()),
-            PlanReport::Previewed(selection, limits, steps) => {
+            PlanReport::Previewed(selection, limits, steps, baseline) => {
+                self.baseline = baseline;
                 for (reason, point) in
                     [(Skip::Conflict, Point::PlanConflict), (Skip::Lock, Point::PlanSparedLock)]
                 {
@@ -53,13 +58,19 @@ impl Plans {
                 self.previewed = model.last();
                 return self.check_preview(&selection, limits, model);
             }
-            PlanReport::Sent(write) => self.sent.push((write, self.steps.clone())),
+            PlanReport::Sent(write) => self.sent.push((write, self.steps.clone(), self.baseline)),
             PlanReport::Skipped(steps) => {
                 for step in steps {
                     sometimes.hit(Point::PlanSkippedKey);
                     let is_changed = |it: Option<&Item>| it != step.new.as_ref();
                     let has_cause = match step.skip {
                         Some(Skip::LeaseEnded) => self.has_lost_lease(&step, model),
+                        _ if has_existed(model, &step, self.baseline, model.last()) => {
+                            let now = model.state(model.last()).revision;
+                            let is_gone = model.keys(now).get(&step.key).is_none();
+                            sometimes.hit_if(is_gone, Point::PlanSparedDeletedKey);
+                            true
+                        }
                         _ => versions(model, &step.key, self.previewed).any(is_changed),
                     };
                     ensure(has_cause, Property::Undo, || format!("nothing has touched {step:?}"))?;
@@ -91,13 +102,14 @@ impl Plans {
         sometimes: &mut Sometimes,
     ) -> Check {
         let Some(index) = self.sent.iter().rposition(|it| it.0 == *write) else { return Ok(()) };
-        let (_, steps) = self.sent.remove(index);
+        let (_, steps, baseline) = self.sent.remove(index);
         let made = revisions(model, model.last().prev()).skip(1);
         for change in made.flat_map(|revision| model.changes(revision)) {
             sometimes.hit(Point::PlanWritten);
             let is_planned = steps.iter().any(|step| {
                 (&step.key, step.skip, &step.new) == (&change.item.key, None, &change.previous)
                     && content(step.old.as_ref()) == content(Some(&change.item))
+                    && !has_existed(model, step, baseline, model.last().prev())
             });
             ensure(is_planned, Property::Undo, || format!("{change:?} is not in {steps:?}"))?;
         }
@@ -197,6 +209,15 @@ fn expect<'a>(
     }
     let (before, left, is_broken) = span?;
     differ(before, at).then(|| (version(before), is_broken || differ(left, at)))
+}
+
+/// Whether the key of `step` was absent in the preview, and has existed between the `baseline` and
+/// entry `last`.
+fn has_existed(model: &Model, step: &Step, baseline: Option<Revision>, last: Index) -> bool {
+    baseline.filter(|_| step.new.is_none()).is_some_and(|baseline| {
+        let mut revisions = (baseline.0..=model.state(last).revision.0).map(Revision);
+        revisions.any(|revision| model.keys(revision).get(&step.key).is_some())
+    })
 }
 
 fn content(item: Option<&Item>) -> Option<(&Bytes, Option<LeaseId>)> {

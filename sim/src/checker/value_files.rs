@@ -61,9 +61,14 @@ impl Checker {
         Ok(())
     }
 
+    /// Whether a fault has ever altered or removed a value file of `node`.
+    pub(crate) fn has_had_corrupt_value(&self, node: NodeId) -> bool {
+        self.corrupted.contains(&node)
+    }
+
     /// Checks that a node which cannot read a value has had a fault that explains it.
     pub(crate) fn check_corruption(&self, node: NodeId) -> Check {
-        ensure(self.corrupted.contains(&node), Property::ValueFiles, || {
+        ensure(self.has_had_corrupt_value(node), Property::ValueFiles, || {
             format!("node {node} cannot read a value, although its disk is intact")
         })
     }

@@ -245,6 +245,9 @@ impl Sim {
             Point::JournalBaseWritten
         });
         self.coverage.sometimes.hit_if(!gone.is_empty(), Point::ValueFileReplaced);
+        let store = &checkpoint.snapshot.store;
+        let has_undo = store.own_oldest_revision() < store.compact_revision();
+        self.coverage.sometimes.hit_if(has_undo && !gone.is_empty(), Point::UndoValuesRewritten);
         self.coverage.sometimes.hit_if(is_repaired, Point::ValueFileRepaired);
     }
 

@@ -120,6 +120,8 @@ impl Sim {
             return Ok(false);
         }
         self.crash(index)?;
+        // The earlier disk has less of a backfill.
+        self.nodes[index].undo.iter_mut().for_each(|(_, undo)| undo.backfilled = None);
         let from = &mut self.nodes[index].last_before_rollback;
         *from = self.checker.last_on_disk(id).max(*from);
         self.checker.on_restore(id, &found);

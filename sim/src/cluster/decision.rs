@@ -23,7 +23,7 @@ impl Sim {
         let has_founded = node.is_first_incarnation() || node.disk.starts() > 0;
         let directory = Directory {
             content,
-            is_founder: node.disk.is_initial_member() && has_founded,
+            is_initial_member: node.disk.is_initial_member() && has_founded,
             is_doubted: node.disk.is_unconfirmed()
                 || found.is_some_and(Found::is_last_record_corrupt),
             ..self.own_directory()

@@ -6,7 +6,6 @@ use crate::cluster::startup::cannot_load;
 use crate::disk::{Append, with_bad_bytes};
 use crate::network::{Endpoint, Packet};
 use crate::queue::Event;
-use crate::random::mix;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::access::login_setup;
@@ -16,11 +15,8 @@ use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::Event as RaftEvent;
 use raft_kv_core::replica::{Effects, Input, Replica};
 use raft_kv_core::store::Accounts;
-use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_core::time::Instant;
 use std::time::Duration;
-
-/// A wall clock jumps this often, and by up to twice as much.
-const WALL_CLOCK_JUMP_US: u64 = 500_000;
 
 impl Sim {
     /// Queues an input for a node, which processes it at once or after a random batching delay.
@@ -55,16 +51,12 @@ impl Sim {
         }
         self.retain_log(index);
         let exhausted_at = self.last_index_if_exhausted(index);
-        let node = &mut self.nodes[index];
-        if node.is_paused() {
+        if self.nodes[index].is_paused() {
             return Ok(());
         }
+        self.report_wall_clock(index);
+        let node = &mut self.nodes[index];
         let now = node.time(self.now);
-        if let Some(replica) = node.replica.as_mut().filter(|_| self.options.has_wall_clocks) {
-            let period = self.now.0 / WALL_CLOCK_JUMP_US;
-            let ahead = mix(self.options.seed ^ mix(node.id.0) ^ period) % (2 * WALL_CLOCK_JUMP_US);
-            replica.step(now, Input::WallClock(UnixTime(self.now.0 + ahead)));
-        }
         if let Some(replica) = node.replica.as_mut().filter(|replica| replica.needs_token_key()) {
             replica.step(now, Input::Login(login_setup(node.id, now)));
         }
@@ -149,6 +141,7 @@ impl Sim {
             let (view, sometimes) = (View::of(replica), &mut self.coverage.sometimes);
             let check = check.and_then(|()| self.checker.on_step(&view, &effects, sometimes));
             let check = check.and_then(|()| self.check_undo(index, &effects));
+            let check = check.and_then(|()| self.check_command_time(index, &effects));
             self.tolerate(check)?;
         }
         if is_confirmed {

@@ -58,6 +58,7 @@ impl Sim {
         let leases = self.leader().map_or(0, |leader| leader.store().lease_count());
         ensure(leases == 0, Property::Lease, || format!("{leases} abandoned leases never end"))?;
         self.check_repaired()?;
+        self.check_backfilled()?;
         self.healthy_members().try_for_each(check_storage_settled)
     }
 
@@ -171,14 +172,15 @@ impl Sim {
         replicas.max_by_key(|replica| replica.raft().log().last())
     }
 
-    /// Returns how far the lowest commit index among members trails the most up-to-date log.
+    /// Returns how far the lowest commit index among members trails the most up-to-date log, plus
+    /// what their backfills lack.
     fn lag(&self) -> u64 {
         let up = || self.nodes.iter().filter(|node| !node.abandoned);
         let Some(newest) = self.most_up_to_date().map(Replica::raft) else { return 0 };
         let members = &newest.configuration().members;
         let members = up().filter(|node| members.contains_key(&node.id));
         let commits = members.filter_map(|node| Some(node.replica()?.raft().commit_index()));
-        newest.log().last_index().0 - commits.min().unwrap_or_default().0
+        newest.log().last_index().0 - commits.min().unwrap_or_default().0 + self.backfill_lag()
     }
 
     /// Ends the run without a violation.

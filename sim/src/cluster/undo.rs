@@ -1,13 +1,15 @@
-//! Checks how far back the undo history of each node reaches.
+//! Checks how far back the undo history of each node reaches, and that a backfill completes it.
 
 use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
+use crate::node::Node;
 use crate::sometimes::Point;
 use crate::undo::UndoDisk;
+use raft_kv_core::api::UNDO_VERSION;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::Event as RaftEvent;
-use raft_kv_core::replica::Effects;
 use raft_kv_core::replica::storage::StorageTask;
+use raft_kv_core::replica::{Effects, Replica};
 use raft_kv_core::store::journal::undo::{Removal, UndoSettings};
 
 /// The probability that the history is compared with the model after a node's step.
@@ -70,6 +72,7 @@ impl Sim {
         for event in &effects.events {
             if let RaftEvent::SnapshotInstalled { last, .. } = event {
                 undo.excuse(self.checker.compacted_at(last.index));
+                undo.backfilled = None;
             } else if let RaftEvent::ConfigurationAdopted { configuration, .. } = event {
                 undo.is_removed |= !configuration.members.contains_key(&node.id);
             } else if let RaftEvent::SnapshotTaken { .. } = event {
@@ -94,6 +97,7 @@ impl Sim {
         undo.has_failed_checkpoint |= node.checkpoints.has_failed;
         if raft.disk_is_full() || undo.has_failed_checkpoint {
             undo.excuse(status.compact_revision);
+            undo.has_had_no_room = true;
         }
         undo.has_failed_checkpoint &= node.checkpoints.has_failed || has_unread_reports;
         for task in &effects.storage {
@@ -116,16 +120,62 @@ impl Sim {
         }
         undo.note_admission(raft.is_admitted_by(replica.applied_index()), status.compact_revision);
         let removed = removed.max(undo.before_admission.min(status.compact_revision));
-        let (id, oldest) = (node.id, status.oldest_revision);
-        ensure(removed <= oldest, Property::Undo, || {
-            format!("node {id} has revived the changes after revision {oldest}")
+        let (id, oldest) = (node.id, replica.store().own_oldest_revision());
+        let reach = status.oldest_revision;
+        let is_purged = replica.store().last_purge().revision <= reach;
+        ensure(removed <= oldest && is_purged, Property::Undo, || {
+            format!("node {id} has revived the changes after revision {reach}")
         })?;
         ensure(undo.required().is_none_or(|it| oldest <= it), Property::Undo, || {
             format!("node {id} has lost the changes up to revision {oldest} without a cause")
         })?;
-        if undo.random.chance(AUDIT_PPM) {
+        ensure(!replica.store().relies_on_corrupt_file(), Property::Undo, || {
+            format!("node {id} claims the changes after {oldest}, but knows that some are lost")
+        })?;
+        let before =
+            std::mem::replace(&mut undo.backfilled, (reach < oldest).then_some((oldest, reach)));
+        let has_lost = before.is_some_and(|before| before.0 == oldest && before.1 < reach);
+        let is_excused = undo.may_lose_backfill()
+            || node.volumes.is_some()
+            || undo.was_left_out
+            || replica.store().last_purge().revision == reach;
+        ensure(!has_lost || is_excused, Property::Undo, || {
+            format!("node {id} has lost its backfill up to revision {reach} without a cause")
+        })?;
+        let has_grown = reach < before.map_or(oldest, |before| before.1.min(oldest));
+        self.coverage.sometimes.hit_if(has_grown, Point::UndoBackfilled);
+        if undo.random.chance(if has_grown { 500_000 } else { AUDIT_PPM }) {
             self.checker.audit_undo(replica, undo, &mut self.coverage.sometimes)?;
         }
         Ok(())
+    }
+
+    /// Checks that each member with room for it has all the undo history that another one has.
+    pub(super) fn check_backfilled(&self) -> Check {
+        let members = || self.healthy_members().filter_map(|it| Some((it, it.replica()?)));
+        let is_intact = |node: &Node| {
+            node.undo.as_ref().is_some_and(|(_, undo)| undo.required().is_some())
+                && node.volumes.is_none()
+                && !self.checker.has_had_corrupt_value(node.id)
+        };
+        let oldest = |replica: &Replica| replica.store().oldest().0.max(Revision(1));
+        let donors = members().filter(|(node, _)| is_intact(node));
+        let furthest = donors.map(|(_, replica)| oldest(replica)).min();
+        members().try_for_each(|(node, replica)| {
+            let wants_all = node.undo.as_ref().is_some_and(|(_, undo)| undo.required().is_some())
+                && node.volumes.is_none()
+                && replica.undo_settings().is_some_and(|it| it.since < replica.applied_index())
+                && replica.cluster_version() >= UNDO_VERSION;
+            let has_all = furthest.is_none_or(|furthest| oldest(replica) <= furthest);
+            ensure(has_all || !wants_all, Property::Undo, || {
+                format!("node {} never gets the changes before {}", node.id, oldest(replica))
+            })
+        })
+    }
+
+    /// A number that falls while the members' backfills make progress.
+    pub(super) fn backfill_lag(&self) -> u64 {
+        let replicas = self.healthy_members().filter_map(Node::replica);
+        replicas.map(|replica| replica.store().oldest().0.0).sum()
     }
 }

@@ -11,8 +11,9 @@ use raft_kv_core::id::Ticket;
 use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
 use raft_kv_core::replica::{Effects, Input, Job, JobKind, Replica};
 use raft_kv_core::request::Wait;
+use std::collections::BTreeSet;
 
-/// A disk has at most this many bad bytes at a time.
+/// A disk gets no further corruption while it has this many bad bytes.
 const BAD_BYTES_MAX: usize = 3;
 
 /// The probability that a bad byte is in a journal file.
@@ -59,9 +60,17 @@ impl Sim {
         if files.is_empty() || node.disk.bad_bytes.len() >= BAD_BYTES_MAX {
             return;
         }
-        let (number, file) = self.fetch_random.pick(&files);
-        let offset = self.fetch_random.below(file.length());
-        node.disk.bad_bytes.insert((number, self.fetch_random.pick(&[offset, offset, MISSING])));
+        // A node has to give up its history as far as the newest of several corrupt files.
+        let count = if is_journal { self.fetch_random.pick(&[1, BAD_BYTES_MAX]) } else { 1 };
+        let mut corrupt = BTreeSet::new();
+        for _ in 0..count {
+            let (number, file) = self.fetch_random.pick(&files);
+            let offset = self.fetch_random.below(file.length());
+            let place = self.fetch_random.pick(&[offset, offset, MISSING]);
+            node.disk.bad_bytes.insert((number, place));
+            corrupt.insert(number);
+        }
+        self.coverage.sometimes.hit_if(corrupt.len() > 1, Point::UndoFilesCorrupt);
         if is_journal {
             self.excuse_corrupt_journal(index, revision);
         } else {

@@ -158,7 +158,8 @@ impl Site<'_> {
     fn stop(&mut self, index: usize, refusal: &Refusal) -> Check {
         self.crash(index);
         let Directory { markers, purpose, .. } = self.directory_of(index);
-        let (content, purpose, has_founded) = (markers.content, *purpose, markers.is_founder);
+        let (content, purpose, has_founded) =
+            (markers.content, *purpose, markers.is_initial_member);
         let Content::Intact { cluster, has_formed } = content else {
             self.record(index, format_args!("is empty, and stops: {refusal:?}"));
             return Ok(());

@@ -169,9 +169,10 @@ impl Machine {
         let flags = self.flags.clone().expect("a node is installed");
         let directory = self.directory.as_mut().expect("a start creates the directory");
         let has_founded =
-            matches!(started, Decision::Resume { .. }) && directory.markers.is_founder;
-        directory.markers.is_founder = has_founded || started == Decision::Create;
-        let addresses = if directory.markers.is_founder { &flags.initial_members[..] } else { &[] };
+            matches!(started, Decision::Resume { .. }) && directory.markers.is_initial_member;
+        directory.markers.is_initial_member = has_founded || started == Decision::Create;
+        let addresses =
+            if directory.markers.is_initial_member { &flags.initial_members[..] } else { &[] };
         let config = Config {
             is_unconfirmed: started == Decision::Resume { is_unconfirmed: true },
             bootstrap_delay: Some(Duration::from_millis(100)),

@@ -139,7 +139,7 @@ impl Files {
         let free_bytes = if has_room { u64::MAX } else { store.checkpoint_bytes() + spare_bytes };
         let free_bytes = self.free_bytes.unwrap_or(free_bytes);
         // A checkpoint can give up undo history after it has chosen its rewrites (seed 133304467).
-        let has_undo_history = store.oldest().0 < store.compact_revision();
+        let has_undo_history = store.own_oldest_revision() < store.compact_revision();
         store.write_files(&mut self.values, free_bytes).expect("the disk has space");
         has_room && !has_undo_history
     }

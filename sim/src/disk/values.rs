@@ -93,6 +93,7 @@ impl ValueFiles {
         let mut held = std::mem::take(&mut self.committed);
         let mut unheld = BTreeSet::from_iter(held.numbers());
         held.give_up_undo(released);
+        held.give_up_backfill(released);
         held.numbers().chain(own.numbers()).for_each(|number| _ = unheld.remove(&number));
         unheld.retain(|_| random.chance(500_000));
         unheld.iter().for_each(|number| _ = self.files.remove(number));
@@ -104,6 +105,7 @@ impl ValueFiles {
     pub(crate) fn held_bytes(&self, own: Option<&StoreFiles>, released: Revision) -> u64 {
         let mut committed = self.committed.clone();
         committed.give_up_undo(released);
+        committed.give_up_backfill(released);
         let own = own.into_iter().flat_map(StoreFiles::numbers);
         let held = BTreeSet::from_iter(committed.numbers().chain(own));
         held.iter().filter_map(|number| self.files.get(number)).map(|file| file.length()).sum()

@@ -148,10 +148,22 @@ pub(super) fn range<'a>(keys: &'a Keys, range: &Range, revision: Revision) -> Ra
 }
 
 /// Whether `compare` holds for every key in its range, or for a missing key if there is none.
-pub(super) fn holds(keys: &Keys, claims: &Claims, compare: &Compare) -> bool {
+/// `absent_since` tells the first readable revision from which on a missing key is missing.
+pub(super) fn holds(
+    keys: &Keys,
+    claims: &Claims,
+    compare: &Compare,
+    absent_since: impl Fn(&Bytes) -> Revision,
+) -> bool {
     let holds_for = |item: &Item| holds_for(item, claims, compare);
     let mut items = keys.values().filter(|item| contains(&compare.keys, &item.key)).peekable();
-    if items.peek().is_some() { items.all(holds_for) } else { holds_for(&missing(Bytes::new())) }
+    if items.peek().is_some() {
+        items.all(holds_for)
+    } else {
+        let is_about_absence = matches!(compare.target, Target::AbsentSince(_));
+        let since = if is_about_absence { absent_since(compare.keys.start()) } else { Revision(0) };
+        holds_for(&Item { mod_revision: since, ..missing(Bytes::new()) })
+    }
 }
 
 /// The `mod_revision` of the first existing key for which `compare` does not hold.
@@ -169,6 +181,8 @@ fn holds_for(item: &Item, claims: &Claims, compare: &Compare) -> bool {
         (Target::ModRevision(it), _) => item.mod_revision.0.cast_signed().cmp(it),
         (Target::Lease(it), _) => lease.cast_signed().cmp(&it.0.cast_signed()),
         (Target::Claim(it), _) => claims.get(&item.key).unwrap_or(&ClaimId(0)).cmp(it),
+        (Target::AbsentSince(_), Some(_)) => std::cmp::Ordering::Greater,
+        (Target::AbsentSince(it), None) => item.mod_revision.0.cast_signed().cmp(it),
         (Target::Value(it), Some(value)) => value.cmp(it),
         (Target::Value(_), None) => return false,
     };

@@ -3,7 +3,7 @@
 use crate::model::{Model, State, contains, keys, size};
 use raft_kv_core::api::{
     AuthChange, Caller, ChangePage, ChangeQuery, Command, Item, KeyHistory, Moment, PrefixUsage,
-    Range, RangeResult, Read, StampedChange, Usage, Write,
+    Range, RangeResult, Read, StampedChange, UNDO_VERSION, Usage, Write,
 };
 use raft_kv_core::archive::{LogPage, Point};
 use raft_kv_core::bytes::Bytes;
@@ -11,9 +11,20 @@ use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::time::UnixTime;
+use raft_kv_core::time::{CLOCK_TOLERANCE, UnixTime};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+
+/// The time of the command after `state`, for which the leader has `proposed` this one.
+pub(super) fn next_time(state: &State, proposed: UnixTime) -> UnixTime {
+    let latest = state.stamp.time;
+    let is_far_behind = proposed.0 > 0 && latest - proposed > CLOCK_TOLERANCE;
+    if is_far_behind && state.cluster_version >= UNDO_VERSION {
+        (latest.0..).map(UnixTime).find(|time| time.is_unknown()).expect("each millisecond has one")
+    } else {
+        latest.max(proposed)
+    }
+}
 
 impl Model {
     /// The time of a revision, or 0 if `state` has not reached it.

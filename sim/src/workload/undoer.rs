@@ -3,7 +3,7 @@
 use crate::checker::{PlanReport, Report};
 use crate::client::{Api, Context, Requester};
 use crate::sometimes::Point;
-use raft_kv_core::api::{Author, KeyRange};
+use raft_kv_core::api::{Author, KeyRange, UNDO_VERSION};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::Call;
 use raft_kv_core::client::plan::{
@@ -31,6 +31,8 @@ struct Plan {
     limits: TxnLimits,
     planner: Planner,
     steps: Vec<Step>,
+    /// Whether the cluster can compare since when a key is absent.
+    has_baseline: bool,
     /// Set once the planner has finished.
     writer: Option<Writer>,
     /// The writer's batch whose request is in flight.
@@ -101,6 +103,7 @@ impl Plan {
             includes_leased,
             includes_taken_addresses: false,
         };
+        let has_baseline = replica.cluster_version() >= UNDO_VERSION;
         let mut limits = replica.status().txn_limits;
         limits.operations_max = limits.operations_max.min(random.pick(&[1, 2, 128]));
         // The size of a step depends on the platform, and the run must not.
@@ -111,6 +114,7 @@ impl Plan {
             limits,
             planner,
             steps: Vec::new(),
+            has_baseline,
             writer: None,
             batch: None,
             is_interrupted: false,
@@ -123,10 +127,13 @@ impl Plan {
         if let Some(read) = self.planner.next_read() {
             return Some(read.into());
         }
+        let baseline = self.has_baseline.then(|| self.planner.baseline().clone());
         let writer = self.writer.get_or_insert_with(|| {
             let (selection, steps) = (self.selection.clone().into(), self.steps.clone());
-            cx.report(Report::Plan(PlanReport::Previewed(selection, self.limits, steps)));
+            let revision = baseline.as_ref().map(|baseline| baseline.revision);
+            cx.report(Report::Plan(PlanReport::Previewed(selection, self.limits, steps, revision)));
             Writer::new(self.limits, Checkpoint::default(), Journal::default())
+                .since(baseline, false)
         });
         let request = match writer.poll(|index| self.steps.get(index as usize).cloned()) {
             Instruction::Send(batch, request) => {
@@ -162,7 +169,9 @@ impl Plan {
                 // The CLI starts again from its file, and the page keeps its writer.
                 if cx.random.chance(500_000) {
                     let journal = writer.journal().clone();
-                    *writer = Writer::new(self.limits, writer.checkpoint(), journal);
+                    let baseline = self.has_baseline.then(|| self.planner.baseline().clone());
+                    *writer = Writer::new(self.limits, writer.checkpoint(), journal)
+                        .since(baseline, false);
                 }
             }
         }

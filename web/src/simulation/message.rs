@@ -73,6 +73,8 @@ pub fn classify(sim: &Sim, flight: &Flight) -> (MessageKind, Option<bool>, Term)
             | PeerBody::Profile(_)
             | PeerBody::Quota(_)
             | PeerBody::Repair(_)
+            | PeerBody::Clock(_)
+            | PeerBody::Backfill(_)
             | PeerBody::Speed(_)
             | PeerBody::Testimony(_)
             | PeerBody::StateCheck(_) => None,

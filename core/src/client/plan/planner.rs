@@ -3,7 +3,7 @@
 //! If the steps outgrow their memory, the planner drops the highest keys, and reads the same
 //! revisions again for them. A plan thus comes in *parts*, each for one range of keys.
 
-use super::{Filter, Skip, Step, is_same};
+use super::{Baseline, Filter, Skip, Step, is_same};
 use crate::api::{
     ChangePage, ChangeQuery, Item, KeyRange, Moment, Range, RangeResult, Read, StampedChange,
 };
@@ -69,6 +69,7 @@ pub struct Planner {
     /// The first key that is left to the next part.
     cut: Option<Bytes>,
     has_matched: bool,
+    baseline: Baseline,
 }
 
 /// What is read next, and from where on.
@@ -111,6 +112,7 @@ impl Planner {
         let until = if let Goal::Undo { last, .. } = selection.goal { last } else { None };
         Self {
             phase: selection.goal.first_phase(),
+            baseline: Baseline { revision: Revision(1), ranges: selection.ranges.clone() },
             selection,
             limits,
             until,
@@ -126,6 +128,11 @@ impl Planner {
     /// may be empty all the same, if those changes were taken back already.
     pub fn has_matched(&self) -> bool {
         self.has_matched
+    }
+
+    /// What the reads so far have seen.
+    pub fn baseline(&self) -> &Baseline {
+        &self.baseline
     }
 
     /// The read to send, or `None` if the plan is complete. A failed read may be repeated.
@@ -183,6 +190,10 @@ impl Planner {
 
     fn on_changes(&mut self, page: ChangePage) {
         self.until = Some(page.until);
+        // An undo may be reading the archive of another cluster, and reads the present later.
+        if !self.is_undo() {
+            self.baseline.revision = page.until;
+        }
         for change in page.changes {
             if self.is_undo() && !self.selection.filter.accepts(&change) {
                 continue;
@@ -214,6 +225,7 @@ impl Planner {
     }
 
     fn on_present(&mut self, start: Bytes, page: RangeResult) {
+        self.baseline.revision = page.revision;
         let next = next_start(&page);
         let planned = self.steps.range(start..).map(|(key, _)| (key.clone(), None));
         let mut present: BTreeMap<Bytes, Option<Item>> =

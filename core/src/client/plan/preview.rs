@@ -1,7 +1,8 @@
 //! What an operator sees of a plan before confirming it.
 
 use super::{Action, Load, Skip, Step};
-use crate::request::TxnLimits;
+use crate::request::{Status, TxnLimits};
+use crate::text::size;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -18,6 +19,8 @@ pub struct Preview {
     /// The keys that get a lease which they do not have now.
     leased: u64,
     transactions: u64,
+    /// The size of the keys and values to write.
+    bytes: u64,
     /// The sum of the pauses between layers.
     pauses_ms: u64,
     load: Load,
@@ -43,6 +46,7 @@ impl Preview {
             rows.truncate(rows_max);
         }
         if step.skip.is_none() {
+            self.bytes += step.txn_bytes();
             let fits = self.load.add(step, self.limits);
             self.transactions = self.transactions.max(1) + u64::from(!fits);
         }
@@ -74,6 +78,19 @@ impl Preview {
     /// The number of transactions that write them.
     pub fn transactions(&self) -> u64 {
         self.transactions
+    }
+
+    /// A warning if the node with this `status` may have no room for both its history and the keys.
+    pub fn space_warning(&self, status: &Status) -> Option<String> {
+        let undo = status.undo.filter(|undo| undo.retention_seconds > 0)?;
+        let spare_bytes = undo.spare_bytes.filter(|bytes| *bytes < self.bytes)?;
+        Some(format!(
+            "the disk may not hold both the undo history and these keys: they take up to {}, and \
+             after {} the oldest changes are dropped. The plan has its own copy of the values, so \
+             it can be finished, but what it leaves out may then be beyond undo",
+            size(self.bytes),
+            size(spare_bytes)
+        ))
     }
 }
 

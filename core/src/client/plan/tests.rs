@@ -343,3 +343,55 @@ fn a_selection_has_matched_even_if_its_changes_were_taken_back() {
         assert!(!has_matched(store, Selection { filter: other_keys.clone(), ..selection }));
     }
 }
+
+/// Writes the undo of the delete of `ka` and `kb`, after `meanwhile` has followed its preview.
+fn undo_delete_after(
+    meanwhile: impl FnOnce(&mut Store),
+    ignores_gaps: bool,
+) -> (Store, Result<Vec<Step>, Error>) {
+    let mut store = Store::default();
+    store.keep_undo(Some(Duration::MAX));
+    run(&mut store, "ann", "ka=1 kb=1 k");
+    let steps = plan(&mut store, undo(4, 4));
+    let baseline = Baseline { revision: store.revision(), ranges: undo(4, 4).ranges };
+    meanwhile(&mut store);
+    let mut writer = new_writer().since(Some(baseline), ignores_gaps);
+    let mut skipped = Vec::new();
+    while let Instruction::Send(id, request) = poll(&mut writer, &steps) {
+        match writer.on_response(id, serve(&mut store, request)) {
+            Ok(steps) => skipped.extend(steps),
+            Err(error) => return (store, Err(error)),
+        }
+    }
+    (store, Ok(skipped))
+}
+
+fn compact(store: &mut Store) {
+    run(store, "bob", "other=1");
+    apply(store, "root", Write::Compact { revision: store.revision() }).unwrap();
+}
+
+#[test]
+fn key_that_was_created_and_deleted_since_the_preview_is_skipped_whatever_is_compacted() {
+    for compacts in [false, true] {
+        let meanwhile = |store: &mut Store| {
+            run(store, "bob", "ka=2 ka");
+            if compacts { compact(store) } else { run(store, "bob", "other=1") }
+        };
+        let (store, skipped) = undo_delete_after(meanwhile, false);
+        let skipped = Vec::from_iter(skipped.unwrap().into_iter().map(|it| (it.key, it.skip)));
+        assert_eq!(skipped, [("ka".into(), Some(Skip::Changed))]);
+        assert_eq!(contents(&store), "kb=1 other=1");
+    }
+}
+
+#[test]
+fn no_key_is_created_without_the_history_since_the_preview_unless_the_operator_accepts_that() {
+    let meanwhile = |store: &mut Store| {
+        compact(store);
+        store.give_up_undo(store.revision());
+    };
+    let (store, result) = undo_delete_after(meanwhile, false);
+    assert!(matches!(result, Err(Error::Compacted { .. })) && contents(&store) == "other=1");
+    assert_eq!(contents(&undo_delete_after(meanwhile, true).0), "ka=1 kb=1 other=1");
+}

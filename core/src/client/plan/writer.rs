@@ -2,12 +2,14 @@
 //!
 //! A transaction fails as a whole if one of its keys has changed. The writer then finds those keys,
 //! and repeats the transaction without them. A key that already has its old value counts as
-//! written, because an interrupted attempt may have written it.
+//! written, because an interrupted attempt may have written it. A key that was absent has changed
+//! too if someone has created and [deleted](super::deletes) it again.
 //!
 //! Several transactions can be in flight, and they may take effect in any order. Only the start of
 //! a [layer](Step::pause_ms) waits for all earlier ones.
 
-use super::{Checkpoint, Journal, Load, Skip, Step, is_same, read_revisions};
+use super::deletes::Deletes;
+use super::{Baseline, Checkpoint, Journal, Load, Skip, Step, is_same, read_revisions};
 use crate::api::{
     Compare, Delete, Item, KeyHistory, KeyRange, Op, OpResult, Put, RangeResult, Read, Relation,
     Target, Txn, TxnResult,
@@ -22,6 +24,9 @@ use std::time::Duration;
 /// How many transactions may be unfinished. Together they are no larger than one may be, so that
 /// they meet their timeouts on a slow link.
 const BATCHES_MAX: usize = 8;
+
+/// Stands for the search for deletes.
+const SEARCH: BatchId = BatchId(u64::MAX);
 
 /// The driver does what [`Writer::poll`] returns, and passes each response to
 /// [`Writer::on_response`].
@@ -41,6 +46,8 @@ pub struct Writer {
     journal: Journal,
     /// The part of the journal that the driver has not taken.
     new_entries: Journal,
+    /// `None` if the plan has no baseline.
+    deletes: Option<Deletes>,
 }
 
 /// What the driver of a [`Writer`] does next.
@@ -74,6 +81,8 @@ struct Batch {
     is_in_flight: bool,
     /// Whether an attempt has an unknown outcome.
     may_be_executed: bool,
+    /// The revision since which its latest transaction needed the absent keys to be absent.
+    absent_since: Option<Revision>,
 }
 
 #[derive(Clone, Debug)]
@@ -92,6 +101,10 @@ struct Settled {
     keys: u64,
     revision: Option<Revision>,
     skipped: Vec<(u64, Step, Skip)>,
+    /// Whether the batch's own transaction has made `revision`.
+    is_own: bool,
+    /// Whether that transaction has failed, although every key looks as in the preview.
+    is_unexplained: bool,
 }
 
 impl Writer {
@@ -100,6 +113,13 @@ impl Writer {
     pub fn new(limits: TxnLimits, checkpoint: Checkpoint, journal: Journal) -> Self {
         let Checkpoint { finished, sent } = checkpoint;
         Self { limits, next_index: finished, sent, journal, ..Self::default() }
+    }
+
+    /// Makes the writer skip the keys that were created and deleted since `baseline`, if there is
+    /// one. If the history since then is gone, it fails with [`Error::Compacted`], unless it
+    /// `ignores_gaps`.
+    pub fn since(self, baseline: Option<Baseline>, ignores_gaps: bool) -> Self {
+        Self { deletes: baseline.map(|baseline| Deletes::new(baseline, ignores_gaps)), ..self }
     }
 
     /// What this writer and the earlier ones have done.
@@ -127,8 +147,12 @@ impl Writer {
     /// Says what to do next. `step_at` returns the step with a given index, if there is one. It is
     /// asked for each step once, in order.
     pub fn poll(&mut self, step_at: impl FnMut(u64) -> Option<Step>) -> Instruction {
+        if let Some(deletes) = self.deletes.as_mut().filter(|deletes| deletes.is_searching()) {
+            let request = deletes.start_request();
+            return request.map_or(Instruction::Receive, |it| Instruction::Send(SEARCH, it));
+        }
         if let Some((id, batch)) = self.batches.iter_mut().find(|(_, batch)| !batch.is_in_flight) {
-            return Instruction::Send(*id, batch.start_request());
+            return Instruction::Send(*id, batch.start_request(self.deletes.as_ref()));
         }
         let Some((id, mut batch)) = self.upcoming.take().or_else(|| self.fill_batch(step_at))
         else {
@@ -140,7 +164,7 @@ impl Writer {
         } else if let Some(pause_ms @ 1..) = batch.pause_ms.take() {
             Instruction::Pause(Duration::from_millis(pause_ms.into()))
         } else {
-            let request = batch.start_request();
+            let request = batch.start_request(self.deletes.as_ref());
             self.batches.insert(id, batch);
             self.sent = self.sent.max(self.next_index);
             return Instruction::Send(id, request);
@@ -157,8 +181,19 @@ impl Writer {
     /// The request has failed, for example at the quota. The writer can go on later, even if the
     /// outcome is unknown.
     pub fn on_response(&mut self, id: BatchId, response: Response) -> Result<Vec<Step>, Error> {
+        if let Some(deletes) = self.deletes.as_mut().filter(|_| id == SEARCH) {
+            return deletes.on_response(response).map(|()| Vec::new());
+        }
         let Some(batch) = self.batches.get_mut(&id) else { return Ok(Vec::new()) };
         let settled = batch.on_response(response)?;
+        if let Some(deletes) = &mut self.deletes {
+            if let Some(revision) = settled.revision.filter(|_| settled.is_own) {
+                deletes.on_written(revision);
+            }
+            if settled.is_unexplained && batch.absent_since == Some(deletes.known_until()) {
+                deletes.search();
+            }
+        }
         let mut finished_early = None;
         if batch.steps.is_empty() {
             let last_index = batch.last_index;
@@ -228,12 +263,19 @@ impl Writer {
 }
 
 impl Batch {
-    fn start_request(&mut self) -> Request {
+    fn start_request(&mut self, deletes: Option<&Deletes>) -> Request {
         self.is_in_flight = true;
         let steps = self.steps.iter().map(|(_, step)| step);
+        let mut absent = steps.clone().filter(|step| step.new.is_none()).map(|step| &step.key);
+        if let Some(deletes) = deletes.filter(|_| self.checks.is_empty()) {
+            let deleted = absent.clone().filter(|key| deletes.contains(key));
+            self.checks.extend(deleted.cloned().map(Check::Value));
+            self.absent_since = absent.next().map(|_| deletes.known_until());
+        }
         match self.checks.last() {
             None => {
-                let (compare, success) = steps.map(|step| (condition(step), write(step))).unzip();
+                let both = |step| (condition(step, self.absent_since), write(step));
+                let (compare, success) = steps.map(both).unzip();
                 Txn { compare, success, failure: Vec::new() }.into()
             }
             Some(Check::Revisions) => read_revisions(steps),
@@ -273,6 +315,10 @@ impl Batch {
                         self.checks.push(Check::Value(step.key.clone()));
                     }
                 }
+                return Ok(Settled {
+                    is_unexplained: self.checks.is_empty(),
+                    ..Settled::default()
+                });
             }
             (Some(Check::Value(key)), response) => {
                 return Ok(self.on_value(key, RangeResult::try_from(response?)?.items.pop()));
@@ -299,7 +345,7 @@ impl Batch {
             return Settled::default();
         }
         let keys = std::mem::take(&mut self.steps).len() as u64;
-        Settled { keys, revision: Some(revision), skipped: Vec::new() }
+        Settled { keys, revision: Some(revision), is_own: true, ..Settled::default() }
     }
 
     /// Handles the `current` item of a key that has changed since the preview. If the change is the
@@ -320,7 +366,7 @@ impl Batch {
 
     fn found_written(&mut self, key: &Bytes, revision: Option<Revision>) -> Settled {
         self.steps.retain(|(_, step)| step.key != *key);
-        Settled { keys: 1, revision, skipped: Vec::new() }
+        Settled { keys: 1, revision, ..Settled::default() }
     }
 
     fn skip(&mut self, reason: Skip, applies: impl Fn(&Step) -> bool) -> Settled {
@@ -334,9 +380,12 @@ fn revision_of(item: Option<&Item>) -> i64 {
     item.map_or(0, |item| item.mod_revision.0.cast_signed())
 }
 
-fn condition(step: &Step) -> Compare {
-    let target = Target::ModRevision(revision_of(step.new.as_ref()));
-    Compare { keys: KeyRange::Key(step.key.clone()), relation: Relation::Equal, target }
+fn condition(step: &Step, absent_since: Option<Revision>) -> Compare {
+    let (relation, target) = match absent_since.filter(|_| step.new.is_none()) {
+        Some(since) => (Relation::Less, Target::AbsentSince(since.next().0.cast_signed())),
+        None => (Relation::Equal, Target::ModRevision(revision_of(step.new.as_ref()))),
+    };
+    Compare { keys: KeyRange::Key(step.key.clone()), relation, target }
 }
 
 fn write(step: &Step) -> Op {

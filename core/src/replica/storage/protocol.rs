@@ -45,7 +45,8 @@ pub enum StorageTask {
     /// but the disk, because the log will soon wait for it.
     Hurry(CloneHolder),
     /// [Lets go](StoreFiles::give_up_undo) of the undo history up to a revision, in the committed
-    /// checkpoint and in one that has failed. Tells the operator if that is before its time.
+    /// checkpoint and in one that has failed, and of that checkpoint's
+    /// [backfill](StoreFiles::give_up_backfill). Tells the operator if that is before its time.
     ReleaseUndo {
         /// The last revision that is lost.
         until: Revision,

@@ -14,7 +14,7 @@
 //!
 //! | What | May take |
 //! |---|---|
-//! | The undo history | Its size limit, as long as a fifth of the file system stays free |
+//! | The undo history | All but a fifth of the file system, or else what deletes have freed |
 //! | The retired segments, for lagging nodes | An eighth of the log's disk, and they leave as much
 //! |
 //! | The log since the latest checkpoint | A quarter of the free space, and half of the memory
@@ -50,15 +50,17 @@ const SHORT_DIVISOR: u64 = 16;
 /// It is *exhausted* if less than this fraction is free, and less than a segment.
 const EXHAUSTED_DIVISOR: u64 = 64;
 
-/// By default, the undo history may take this fraction of the file system.
-const UNDO_DIVISOR: u64 = 10;
-
-/// It leaves this fraction free. The kubelet evicts pods below 15 %.
+/// The undo history leaves this fraction of the file system free. The kubelet evicts pods below
+/// 15 %.
 const UNDO_FREE_DIVISOR: u64 = 5;
 
 /// Unless the disk is short, it may take this fraction in any case, up to the size of a segment.
 /// That is too little to cause an eviction, and lets undo work on a laptop that is nearly full.
 const UNDO_LEAST_DIVISOR: u64 = 4_096;
+
+/// It may also take what the keys have shrunk by, and this fraction more, as both are estimates.
+/// Deleted values are on the disk already, so keeping them takes no space from anyone.
+const UNDO_SHRINKAGE_DIVISOR: u64 = 8;
 
 const RETIRED_DIVISOR: u64 = 8;
 
@@ -150,6 +152,8 @@ pub(super) struct Space {
     exhaustion: Option<Exhaustion>,
     /// What the undo history may take without crowding the disk, by the latest measurement.
     undo_room: u64,
+    /// What it may take in any case, apart from deleted keys.
+    undo_least_bytes: u64,
     /// Whether the log has used up its spare segments.
     is_log_full: bool,
 }
@@ -212,10 +216,8 @@ impl Space {
         let deleting_bytes = space.store_bytes.saturating_sub(state.store.file_bytes());
         let room_bytes = self.spare_bytes(&space).saturating_add(deleting_bytes + undo_bytes);
         self.undo_room = room_bytes.saturating_sub(space.data.total_bytes / UNDO_FREE_DIVISOR);
-        if !self.is_short() {
-            let least_bytes = space.segment_bytes.min(space.data.total_bytes / UNDO_LEAST_DIVISOR);
-            self.undo_room = self.undo_room.max(least_bytes.min(room_bytes / SHORT_DIVISOR));
-        }
+        let least_bytes = space.segment_bytes.min(space.data.total_bytes / UNDO_LEAST_DIVISOR);
+        self.undo_least_bytes = least_bytes.min(room_bytes / SHORT_DIVISOR);
     }
 
     /// Gives the reserve at least `bytes`. It keeps its size while that is not far off.
@@ -293,19 +295,32 @@ impl Space {
 
 /// The shares of the undo history and of the log.
 impl Space {
-    /// The most bytes that the undo history may take, and why no more. Unless the operator has
-    /// chosen a `limit`, that follows from the size of the disk and from the quota.
-    pub(super) fn undo_bytes_max(&self, state: &State, limit: Option<u64>) -> (u64, Removal) {
+    /// The most bytes that the undo history may take, and why no more. `limit` is the operator's,
+    /// and otherwise the quota applies. The keys have shrunk by `shrunk_bytes` during that history.
+    pub(super) fn undo_bytes_max(
+        &self,
+        state: &State,
+        limit: Option<u64>,
+        shrunk_bytes: u64,
+    ) -> (u64, Removal) {
         if self.is_log_full && !self.has_log_disk() {
             return (0, Removal::Space);
         }
-        let disk_share = self.latest.map(|space| space.data.total_bytes / UNDO_DIVISOR);
-        let default = || disk_share.into_iter().chain(state.store.quota()).min();
-        let size = limit.or_else(default).unwrap_or(u64::MAX);
+        let size = limit.or(state.store.quota()).unwrap_or(u64::MAX);
+        let shrunk_bytes = shrunk_bytes.saturating_add(shrunk_bytes / UNDO_SHRINKAGE_DIVISOR);
+        let least_bytes = self.undo_least_bytes.saturating_add(shrunk_bytes);
+        let room_bytes =
+            if self.is_short() { self.undo_room } else { self.undo_room.max(least_bytes) };
         match self.latest {
-            Some(_) if self.undo_room < size => (self.undo_room, Removal::Space),
+            Some(_) if room_bytes < size => (room_bytes, Removal::Space),
             _ => (size, Removal::Size),
         }
+    }
+
+    /// How many more bytes the node can store before its undo history, which has `undo_bytes`, has
+    /// to make room. `None` if the disk has not been measured.
+    pub(super) fn undo_spare_bytes(&self, undo_bytes: u64) -> Option<u64> {
+        self.latest.map(|_| self.undo_room.max(self.undo_least_bytes).saturating_sub(undo_bytes))
     }
 
     /// The most bytes that the retired segments may take.

@@ -243,7 +243,7 @@ fn capacity_leaves_out_the_files_of_others_and_is_exhausted_within_a_segment_of_
 fn undo_history_gets_a_sixteenth_of_what_is_left_on_a_crowded_disk() {
     let state = leading();
     let storage = measured(&state, 1_000 * GIB, 0, 160 * MIB);
-    assert_eq!(storage.space.undo_bytes_max(&state, None), (10 * MIB, Removal::Space));
+    assert_eq!(storage.space.undo_bytes_max(&state, None, 0), (10 * MIB, Removal::Space));
 }
 
 #[test]

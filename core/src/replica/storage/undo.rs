@@ -14,7 +14,9 @@ pub(in crate::replica) struct Undo {
     oldest: Option<Revision>,
     /// The result of [`Store::undo_bytes`](crate::store::Store::undo_bytes).
     bytes: u64,
-    /// The compacted revision for which that was computed, unless the files have changed since.
+    /// That of [`Store::peak_bytes`](crate::store::Store::peak_bytes).
+    peak_bytes: u64,
+    /// The compacted revision for which those were computed, unless the files have changed since.
     measured_at: Option<Revision>,
 }
 
@@ -29,11 +31,17 @@ impl Undo {
         self.bytes
     }
 
+    /// About the most bytes of files that the keys have taken during the history.
+    pub(super) fn peak_bytes(&self) -> u64 {
+        self.peak_bytes
+    }
+
     pub(super) fn set_settings(&mut self, settings: UndoSettings) {
         self.settings = Some(settings);
     }
 
-    pub(super) fn on_new_files(&mut self) {
+    /// Has the sizes measured again. Files can go without a change of the oldest revision.
+    pub(in crate::replica) fn on_new_files(&mut self) {
         self.measured_at = None;
     }
 
@@ -48,7 +56,7 @@ impl Undo {
         if self.settings.is_none() || state.raft.inspect().is_loading() {
             return None;
         }
-        let until = state.store.oldest_revision().max(Revision(1));
+        let until = state.store.oldest().0.max(Revision(1));
         let before = self.oldest.replace(until);
         if until <= before.unwrap_or(Revision(1)) {
             return None;
@@ -61,11 +69,19 @@ impl Undo {
         Some(until)
     }
 
-    /// Brings [`Undo::bytes`] up to date.
+    /// Has the driver let go of the backfilled files that the store has dropped, and that a
+    /// checkpoint which was in progress has listed all the same.
+    pub(super) fn release_backfill(state: &State, tasks: &mut Vec<StorageTask>) {
+        let until = state.store.oldest().0;
+        tasks.push(StorageTask::ReleaseUndo { until, reason: Removal::Expired });
+    }
+
+    /// Brings the sizes up to date.
     pub(super) fn measure(&mut self, state: &State) {
         let compacted = state.store.compact_revision();
         if self.measured_at.replace(compacted) != Some(compacted) {
             self.bytes = state.store.undo_bytes();
+            self.peak_bytes = state.store.peak_bytes();
         }
     }
 }

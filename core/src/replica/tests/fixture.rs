@@ -97,7 +97,7 @@ impl Fixture {
         self.index = self.index.next();
         self.time.0 += 1;
         let command = Command { time: self.time, ..command };
-        self.store.apply(self.index, ClusterTime(self.index.0), &command).1.unwrap();
+        self.store.apply(self.index, ClusterTime(self.time.0), &command).1.unwrap();
     }
 
     /// Sets the key of one number to the value `of` another.

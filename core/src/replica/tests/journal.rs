@@ -9,11 +9,13 @@ use crate::bytes::Bytes;
 use crate::config::{Limits, ValueLimits};
 use crate::error::Error;
 use crate::files::FileKind;
-use crate::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use crate::id::{ClientId, Index, LeaseId, NodeId, Revision, Sequence};
+use crate::raft::Member;
 use crate::store::auth::Auth;
 use crate::store::restore::Import;
 use crate::store::{BYTES_PER_UNIT, ReadError, WorkBudget};
-use crate::time::UnixTime;
+use crate::time::{ClusterTime, UnixTime};
+use crate::wal::Snapshot;
 use crate::wal::snapshot::{self, SnapshotError};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -285,7 +287,7 @@ fn value_that_only_undo_needs_survives_a_rewrite_and_a_restart_until_it_expires(
     fixture.delete(8);
     fixture.compact_into_journal();
     let deleted = fixture.store.revision().0;
-    fixture.store.expire_undo(UnixTime(fixture.time.0 + 7 * HOUR_US));
+    fixture.store.expire_undo(ClusterTime(fixture.time.0 + 7 * HOUR_US));
     fixture.flush();
     fixture.delete_unused_files();
     fixture.restart();
@@ -297,7 +299,7 @@ fn value_that_only_undo_needs_survives_a_rewrite_and_a_restart_until_it_expires(
     fixture.delete(9);
     fixture.compact_into_journal();
     assert_eq!(fixture.numbers(), [2]);
-    fixture.store.expire_undo(UnixTime(fixture.time.0 + 17 * HOUR_US));
+    fixture.store.expire_undo(ClusterTime(fixture.time.0 + 17 * HOUR_US));
     assert_eq!(fixture.numbers(), [0; 0]);
 }
 
@@ -482,7 +484,7 @@ fn change_goes_within_a_sixteenth_after_the_retention_however_rare_checkpoints_a
             fixture.compact_into_journal();
         }
     }
-    fixture.store.expire_undo(fixture.time);
+    fixture.store.expire_undo(ClusterTime(fixture.time.0));
     let age = fixture.time - fixture.changes(None).unwrap().replaced_at;
     assert!((Duration::from_mins(15 * 60 + 45)..=Duration::from_hours(17)).contains(&age));
 }
@@ -577,4 +579,25 @@ fn search_of_the_journal_costs_work_by_the_bytes_that_it_reads() {
     fixture.store.history(&key(0), None, &Limits::default(), &mut budget).unwrap();
     // A record has the new value, the old one, and a few numbers.
     assert!((500 * 200..500 * 300).contains(&(budget.spent() * BYTES_PER_UNIT)));
+}
+
+#[test]
+fn only_a_sole_member_reads_its_checkpoint_back_and_only_the_new_files() {
+    let mut fixture = Fixture::cold(3);
+    let earlier = fixture.store.files();
+    fixture.set(0, 7);
+    fixture.flush();
+    let new = fixture.files.0.keys().copied().filter(|it| earlier.numbers().all(|old| old != *it));
+    let (local, new) = (fixture.local_snapshot(), Vec::from_iter(new));
+    let read_back = |file: u64, members: u64| {
+        let mut fixture = fixture.clone();
+        fixture.flip(file, 0);
+        let Ok(store) = fixture.load(&local) else { return Err(file) };
+        let mut meta = fixture.meta();
+        let member = |id| (id, Member::new(id, ""));
+        meta.configuration.members.extend((1..=members).map(NodeId).map(member));
+        Snapshot { meta, store }.read_back(&earlier).map_err(|id| id.number)
+    };
+    assert_eq!((read_back(new[0], 1), read_back(new[0], 3)), (Err(new[0]), Ok(())));
+    assert_eq!(read_back(1, 1), Ok(()));
 }

@@ -1,6 +1,8 @@
 //! When a node takes a checkpoint for its compacted changes, and when it gives them up.
 
 use super::*;
+use crate::api::{Delete, KeyRange, Op, UNDO_VERSION};
+use crate::checksum::crc32;
 use crate::files::MemoryDirectory;
 use crate::id::Revision;
 use crate::replica::storage::{DiskCapacity, DiskSpace, Volume};
@@ -153,12 +155,64 @@ fn measured(total_bytes: u64, free_bytes: u64) -> DiskSpace {
 }
 
 #[test]
-fn history_takes_a_tenth_of_the_disk_and_nothing_of_a_full_one() {
+fn history_takes_any_share_of_a_disk_with_room_and_nothing_of_a_full_one() {
     let (mut node, bytes) = node_with_history();
-    node.step(StorageInput::Space(measured(10 * bytes - 1, 1 << 40)));
+    node.step(StorageInput::Space(measured(2 * bytes, 1 << 40)));
+    assert!(!node.replica.status().undo.unwrap().is_cut_short);
     node.step(Input::DiskFull(true));
-    assert_eq!(node.removals, [(2, Removal::Size), (4, Removal::Space)]);
+    assert_eq!(node.removals, [(4, Removal::Space)]);
     assert_eq!((node.oldest(), node.replica.store_status().undo_bytes), (4, 0));
+    assert!(node.replica.status().undo.unwrap().is_cut_short);
+}
+
+#[test]
+fn deleted_values_stay_on_a_disk_with_less_than_a_fifth_free_unless_that_is_short() {
+    for (free_bytes, is_kept) in [(19 << 30, true), (0, false)] {
+        let mut node = Node::new();
+        let noise = |seed: u32| {
+            (0..2_000).flat_map(move |it| crc32(seed, &u32::to_le_bytes(it)).to_le_bytes())
+        };
+        for number in 0..20 {
+            let value = Vec::from_iter(noise(number)).into();
+            node.write(Write::set(format!("{number}").into(), value, Condition::Any));
+        }
+        let before = node.replica.store().revision().0;
+        let all = Delete { keys: KeyRange::Prefix("".into()), previous: false };
+        node.write(Write::Txn(Op::Delete(all).into()));
+        node.set_and_compact();
+        node.step(Input::Snapshot);
+        node.commit_checkpoint();
+        let space = DiskSpace { segment_bytes: 16, ..measured(100 << 30, free_bytes) };
+        node.step(StorageInput::Space(space));
+        assert_eq!(node.oldest() <= before, is_kept, "with {free_bytes} bytes free");
+    }
+}
+
+#[test]
+fn no_jump_of_the_wall_clock_expires_a_change_or_is_believed_at_once() {
+    const NOW: u64 = 1_800_000_000_000_000;
+    const MONTH: u64 = 30 * 86_400_000_000;
+    let (mut node, _) = node_with_history();
+    let settings = node.replica.undo_settings().unwrap();
+    node.step(StorageInput::Undo(UndoSettings { retention: Duration::from_hours(1), ..settings }));
+    node.step(Input::SupportedVersion(NodeId(1), UNDO_VERSION));
+    node.wait(Duration::from_secs(1));
+    let mut write_with = |seconds, error: u64| {
+        node.wait(Duration::from_secs(seconds));
+        node.step(Input::WallClock(UnixTime(NOW + node.replica.state.now.0 + error)));
+        node.write(set("key"));
+        assert_eq!(node.oldest(), 1);
+        node.replica.store().wall_time()
+    };
+    let right = write_with(0, 0);
+    assert_eq!(write_with(1, MONTH), right.to_unknown());
+    assert_eq!(write_with(1, 0) - right, Duration::from_secs(2));
+    assert!(write_with(1, MONTH).is_unknown());
+    let believed = write_with(60, MONTH);
+    assert!(believed.follows_jump() && believed.0 > NOW + MONTH);
+    assert!(write_with(1, 0).is_unknown() && write_with(60, 0).is_unknown());
+    node.wait(Duration::from_secs(3_601));
+    assert_eq!(node.oldest(), 4);
 }
 
 #[test]

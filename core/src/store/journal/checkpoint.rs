@@ -6,15 +6,15 @@ use crate::files::{Directory, File, FileKind};
 use crate::id::Revision;
 use crate::store::Store;
 use crate::store::journal::files::{JournalFiles, Progress};
-use crate::store::journal::format::{ChangeFile, ListWriter, RecordWriter, Span, Table, read_list};
+use crate::store::journal::format::{
+    ChangeFile, Lifetime, ListWriter, RecordWriter, Span, Table, read_list,
+};
 use crate::store::journal::tables::{Row, Tables};
+use crate::store::journal::undo::SPAN_DIVISOR;
 use crate::store::version::Position;
-use crate::time::UnixTime;
+use crate::time::micros;
 use crate::values::{Collection, Handle, Reference};
 use std::sync::Arc;
-
-/// A file spans at most this fraction of the undo history's retention.
-const SPAN_DIVISOR: u32 = 16;
 
 /// Opening a file at a restart takes about as long as replaying this many bytes.
 const FILE_BYTES: u64 = 4 << 10;
@@ -54,6 +54,8 @@ impl Store {
             store.values.postpone_if_short();
         }
         store.extend_journal(wants_base || store.needs_base(), directory)?;
+        let written_bytes = store.file_bytes().saturating_sub(self.file_bytes());
+        store.write_backfill(free_bytes.saturating_sub(written_bytes) / 2, directory)?;
         *self = store;
         Ok(())
     }
@@ -84,7 +86,7 @@ impl Store {
         let files = &self.journal.files;
         let is_straddling = |changes: &&ChangeFile| {
             changes.span.after < files.progress.base_revision
-                && changes.last() <= self.oldest_revision()
+                && changes.last() <= self.own_oldest_revision()
         };
         files
             .replayed()
@@ -163,7 +165,7 @@ impl Store {
     ) -> Result<(), NoSpace> {
         let mut files = JournalFiles::clone(&self.journal.files);
         let is_corrupt = |file: &File| self.journal.corrupt.contains(&file.entry.number);
-        let oldest = self.oldest_revision();
+        let oldest = self.own_oldest_revision();
 
         // The changes of a corrupt file are written again, as far as they are still in memory.
         let lost = |changes: &ChangeFile| changes.last() > oldest && is_corrupt(&changes.file);
@@ -182,13 +184,15 @@ impl Store {
         let older_tables = std::mem::replace(&mut files.tables, tables.clone());
         let mut rows = tables.rows_since(&older_tables).take_while(|_| !writes_base).peekable();
         after = after.max(Revision(1));
+        let first_new = files.changes.len();
         while after < self.revision() || rows.peek().is_some() {
             let last = self.end_of_file(after);
             let has_rows = rows.peek().is_some();
             let written = self.write_changes(after, last, &mut rows, directory)?;
             files.progress.replayed_bytes += FILE_BYTES + written.replayed_bytes;
             files.rows.extend(has_rows.then(|| written.file.clone()));
-            files.changes.extend(written.span.map(|span| ChangeFile { file: written.file, span }));
+            let Written { file, span, lifetime, .. } = written;
+            files.changes.extend(span.map(|span| ChangeFile { file, span, lifetime }));
             after = last;
         }
 
@@ -205,6 +209,13 @@ impl Store {
         files.progress.compacted = self.compact_revision();
         files.progress.revision = self.revision();
         self.journal.files = Arc::new(files);
+        // Only the new files tell how well the keys compress.
+        let mut peak_bytes = self.stored_bytes(self.compression());
+        for changes in Arc::make_mut(&mut self.journal.files).changes[first_new..].iter_mut().rev()
+        {
+            peak_bytes += changes.lifetime.peak_bytes;
+            changes.lifetime.peak_bytes = peak_bytes;
+        }
         self.drop_unneeded_files();
         Ok(())
     }
@@ -217,11 +228,13 @@ impl Store {
         let Some(undo) = self.journal.undo.filter(|_| after < self.revision()) else {
             return self.revision();
         };
-        let first_time = self.time_of(after.next());
-        let expired_before: UnixTime = self.wall_time() - undo.retention;
+        let replaced_at = |revision| self.mvcc.replaced_at(revision).unwrap_or_default().0;
+        let first_time = replaced_at(after);
+        let expired_before = self.last_command_time().0.saturating_sub(micros(undo.retention));
+        let span = micros(undo.retention / SPAN_DIVISOR);
         self.first_revision(after.next(), |last| {
-            let next_time = self.time_of(last.next());
-            next_time >= expired_before && next_time - first_time > undo.retention / SPAN_DIVISOR
+            let next_time = replaced_at(last);
+            next_time >= expired_before && next_time.saturating_sub(first_time) > span
         })
     }
 
@@ -236,6 +249,9 @@ impl Store {
         let block_bytes = self.values.limits().block_bytes;
         let mut replayed_bytes = 0;
         let mut replaced_bytes = 0;
+        let mut lifetime = Lifetime::default();
+        // The number of changes and of the deletes among them, and the bytes of the deleted values.
+        let (mut count, mut deletes, mut deleted_bytes) = (0_u64, 0_u64, 0);
         let (file, table) = File::create(FileKind::Journal, directory, |writer| {
             let mut records = RecordWriter::new(block_bytes);
             let mut deaths = ListWriter::new(block_bytes);
@@ -243,9 +259,14 @@ impl Store {
             for change in changes.take_while(|change| change.position().revision <= last) {
                 records.push(change.new, change.time, change.replaced(), writer)?;
                 replayed_bytes += change.added_bytes() as u64;
+                lifetime.ended_at = change.time;
+                count += 1;
+                deletes += u64::from(!change.new.is_live());
                 if let Some(death @ (_, handle)) = change.death() {
                     deaths.push(&death, writer)?;
-                    replaced_bytes += self.values.files().stored_bytes(handle);
+                    let bytes = self.values.files().stored_bytes(handle);
+                    replaced_bytes += bytes;
+                    deleted_bytes += if change.new.is_live() { 0 } else { bytes };
                 }
             }
             let mut row_list = ListWriter::new(block_bytes);
@@ -261,7 +282,9 @@ impl Store {
         })?;
         let span =
             table.records.last().map(|block| Span { after, last: block.last, replaced_bytes });
-        Ok(Written { file, span, replayed_bytes })
+        deleted_bytes += file.entry.length.div_ceil(count.max(1)) * deletes;
+        lifetime.peak_bytes = deleted_bytes;
+        Ok(Written { file, span, lifetime, replayed_bytes })
     }
 
     /// Writes a file with the keys as of the compacted revision, and with all rows of `tables`.
@@ -286,6 +309,8 @@ struct Written {
     file: File,
     /// `None` if it has only rows.
     span: Option<Span>,
+    /// Its peak has only what the file has deleted.
+    lifetime: Lifetime,
     /// What it adds to [`Progress::replayed_bytes`].
     replayed_bytes: u64,
 }

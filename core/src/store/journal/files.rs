@@ -1,14 +1,15 @@
 //! The files of a store, and which of them a restart or the undo history still needs.
 
-use crate::files::{File, Scrub, ScrubPosition, SharedFile};
+use crate::files::{File, FileId, Scrub, ScrubPosition, SharedFile};
 use crate::id::{Index, Revision};
 use crate::store::Store;
+use crate::store::journal::backfill::Backfill;
 use crate::store::journal::format::ChangeFile;
 use crate::store::journal::tables::{ROW_BYTES, Tables};
-use crate::store::journal::undo::Undo;
-use crate::time::UnixTime;
+use crate::store::journal::undo::{Reach, Undo};
 use crate::values::FileSet;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A store's journal. Like its garbage, this is local to a node. Cloning takes constant time.
@@ -17,6 +18,7 @@ pub(in crate::store) struct Journal {
     pub(super) files: Arc<JournalFiles>,
     /// `None` if the node keeps no undo history.
     pub(super) undo: Option<Undo>,
+    pub(super) backfill: Backfill,
     /// The numbers of the files that are known to be corrupt, until a checkpoint replaces them.
     pub(super) corrupt: Vec<u64>,
 }
@@ -89,8 +91,9 @@ impl JournalFiles {
 pub struct StoreFiles {
     values: FileSet,
     journal: Arc<JournalFiles>,
-    /// Where the undo history begins.
-    oldest: Option<(Revision, UnixTime)>,
+    backfill: Backfill,
+    /// Where the node's own undo history begins.
+    oldest: Option<Reach>,
     purged: Index,
 }
 
@@ -116,16 +119,42 @@ impl StoreFiles {
         JournalFiles::drop_until(&mut self.journal, until);
     }
 
+    /// Lets go of the backfilled files that have only changes up to revision `until`.
+    ///
+    /// Unlike [`StoreFiles::give_up_undo`], this must not be applied to later checkpoints. Their
+    /// backfill may reach further back again.
+    pub fn give_up_backfill(&mut self, until: Revision) {
+        self.backfill.drop_until(until);
+    }
+
+    /// Whether any file is backfilled.
+    pub fn has_backfill(&self) -> bool {
+        !self.backfill.files.is_empty()
+    }
+
     /// The journal files, some of them twice.
     pub fn journal(&self) -> impl Iterator<Item = (u64, &SharedFile)> {
         let JournalFiles { base, changes, rows, .. } = &*self.journal;
         let files = base.iter().chain(changes.iter().map(|changes| &changes.file)).chain(rows);
+        let files = files.chain(self.backfill.files.iter().map(|backfilled| &backfilled.file));
         files.map(|file| (file.entry.number, &file.content))
     }
 
     /// The numbers of all files, some of them twice.
     pub fn numbers(&self) -> impl Iterator<Item = u64> {
         self.values.iter().chain(self.journal()).map(|(number, _)| number)
+    }
+
+    /// Reads the files that `earlier` lacks from the device, and returns one that does not have
+    /// what was written to it. Blocks.
+    pub(crate) fn find_corrupt_since(&self, earlier: &Self) -> Option<FileId> {
+        let old = BTreeSet::from_iter(earlier.numbers());
+        let JournalFiles { base, changes, rows, .. } = &*self.journal;
+        let journal = base.iter().chain(changes.iter().map(|changes| &changes.file)).chain(rows);
+        let files = journal.chain(self.values.needed_after(Revision(0)));
+        let new = files.filter(|file| !old.contains(&file.entry.number));
+        let new = BTreeMap::from_iter(new.map(|file| (file.entry.number, file)));
+        new.into_values().find(|file| !file.is_intact()).map(File::id)
     }
 
     /// The index of the latest purge if the files have nothing left of it, and otherwise 0.
@@ -146,6 +175,7 @@ impl Store {
         StoreFiles {
             values,
             journal: self.journal.files.clone(),
+            backfill: self.journal.backfill.clone(),
             oldest: self.journal.undo.map(|undo| undo.oldest),
             purged: if is_purged { purge.index } else { Index(0) },
         }
@@ -157,9 +187,13 @@ impl Store {
     pub fn adopt_files(&mut self, files: StoreFiles) {
         if self.values.adopt_files(files.values) {
             self.journal.files = files.journal;
+            self.journal.backfill.adopt(&files.backfill);
             // The checkpoint may have found a corrupt file.
-            if let (Some(undo), Some(oldest)) = (&mut self.journal.undo, files.oldest) {
-                undo.oldest = undo.oldest.max(oldest);
+            if let (Some(undo), Some(oldest)) = (&mut self.journal.undo, files.oldest)
+                && oldest.revision > undo.oldest.revision
+            {
+                undo.oldest = oldest;
+                self.journal.backfill = Backfill::default();
             }
             self.drop_unneeded_files();
         }
@@ -176,7 +210,7 @@ impl Store {
     pub(crate) fn journaled_revision(&self) -> Option<Revision> {
         let revision = self.journal.files.progress.revision;
         match self.journal.undo {
-            Some(undo) if self.needs_base() => Some(revision.max(undo.oldest.0)),
+            Some(undo) if self.needs_base() => Some(revision.max(undo.oldest.revision)),
             None if self.needs_base() => None,
             _ => Some(revision),
         }
@@ -213,6 +247,15 @@ impl Store {
         !self.journal.corrupt.is_empty()
     }
 
+    /// Whether the undo history would have to read a file that is known to be corrupt. That is a
+    /// bug, for which the simulator looks.
+    pub fn relies_on_corrupt_file(&self) -> bool {
+        let mut files =
+            self.journal.files.undo_changes(self.own_oldest_revision(), self.mvcc.floor());
+        self.has_corrupt_journal()
+            && files.any(|changes| self.journal.corrupt.contains(&changes.file.entry.number))
+    }
+
     /// Records that the journal file with this `number` is corrupt. The undo history up to its end
     /// is lost. If a restart needs the file, the next checkpoint replaces it from memory.
     /// Returns whether that is so, and was not known before.
@@ -231,14 +274,17 @@ impl Store {
             self.raise_oldest(floor);
         }
         let is_corrupt = |file: &File| self.journal.corrupt.contains(&file.entry.number);
+        if self.has_corrupt_journal() {
+            self.journal.backfill.drop_lost(is_corrupt);
+        }
         let mut changes = self.journal.files.changes.iter();
         let lost = changes.rfind(|file| file.span.after < floor && is_corrupt(&file.file));
         if let Some(last) = lost.map(ChangeFile::last) {
             self.raise_oldest(last.min(floor));
         }
 
-        let Journal { files, undo, corrupt } = &mut self.journal;
-        let oldest = undo.map_or(Revision(u64::MAX), |undo| undo.oldest.0);
+        let Journal { files, undo, corrupt, .. } = &mut self.journal;
+        let oldest = undo.map_or(Revision(u64::MAX), |undo| undo.oldest.revision);
         JournalFiles::drop_until(files, oldest);
         corrupt.retain(|number| files.needed_at_restart().any(|file| file.entry.number == *number));
         self.values.advance_horizon(oldest.min(floor), files.progress.compacted);
@@ -262,6 +308,8 @@ impl Store {
     /// An upper bound on the memory of the journal in bytes.
     pub(in crate::store) fn journal_memory_bytes(&self) -> u64 {
         let JournalFiles { changes, rows, tables, .. } = &*self.journal.files;
-        (size_of_val(&changes[..]) + size_of_val(&rows[..])) as u64 + tables.rows() * ROW_BYTES
+        (size_of_val(&changes[..]) + size_of_val(&rows[..])) as u64
+            + tables.rows() * ROW_BYTES
+            + self.journal.backfill.memory_bytes()
     }
 }

@@ -20,6 +20,16 @@ use std::sync::Arc;
 pub(super) struct ChangeFile {
     pub(super) file: File,
     pub(super) span: Span,
+    pub(super) lifetime: Lifetime,
+}
+
+/// What decides for how long the undo history keeps a file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Lifetime {
+    /// When its last change was proposed.
+    pub(super) ended_at: ClusterTime,
+    /// About how many bytes of files the keys took before its deletes.
+    pub(super) peak_bytes: u64,
 }
 
 /// What a manifest says about the changes in a file.
@@ -115,6 +125,25 @@ pub(super) fn read_list<Element: DeserializeOwned>(
     Ok(())
 }
 
+/// Appends the content of a record to `bytes`, and returns its mark.
+pub(super) fn encode_record(
+    new: Version<'_>,
+    time: ClusterTime,
+    replaced: Option<Version<'_>>,
+    bytes: &mut Vec<u8>,
+) -> Mark {
+    let mark = Mark { position: new.position, time: new.stamp.time };
+    let replaced = replaced.map(|old| (old, &old.data.stamp));
+    binary::append(&(mark, new, &new.stamp.author, time, replaced), bytes);
+    mark
+}
+
+/// Appends a `record` to a list of them.
+pub(super) fn append_record(record: &[u8], list: &mut Vec<u8>) {
+    binary::append(&record.len(), list);
+    list.extend_from_slice(record);
+}
+
 /// Like a [`ListWriter`], for records.
 pub(super) struct RecordWriter {
     block_bytes: usize,
@@ -146,12 +175,22 @@ impl RecordWriter {
         replaced: Option<Version<'_>>,
         writer: &mut BlockWriter<'_>,
     ) -> Result<(), NoSpace> {
-        let mark = Mark { position: new.position, time: new.stamp.time };
-        let replaced = replaced.map(|old| (old, &old.data.stamp));
-        self.record.clear();
-        binary::append(&(mark, new, &new.stamp.author, time, replaced), &mut self.record);
-        binary::append(&self.record.len(), &mut self.buffer);
-        self.buffer.extend_from_slice(&self.record);
+        let mut record = std::mem::take(&mut self.record);
+        record.clear();
+        let mark = encode_record(new, time, replaced, &mut record);
+        let result = self.push_encoded(mark, &record, writer);
+        self.record = record;
+        result
+    }
+
+    /// Adds a `record` that is [encoded](encode_record) already.
+    pub(super) fn push_encoded(
+        &mut self,
+        mark: Mark,
+        record: &[u8],
+        writer: &mut BlockWriter<'_>,
+    ) -> Result<(), NoSpace> {
+        append_record(record, &mut self.buffer);
         self.marks.get_or_insert((mark.position, mark)).1 = mark;
         if self.buffer.len() >= self.block_bytes { self.end_block(writer) } else { Ok(()) }
     }
@@ -170,6 +209,18 @@ impl RecordWriter {
     ) -> Result<Vec<RecordBlock>, NoSpace> {
         self.end_block(writer).map(|()| self.blocks)
     }
+}
+
+/// A whole record, without its key.
+#[derive(Debug)]
+pub(super) struct RecordedChange {
+    pub(super) new: VersionData,
+    pub(super) time: ClusterTime,
+    /// The version that it has replaced, if the key existed.
+    pub(super) replaced: Option<VersionData>,
+    /// Set in a [backfilled](super::backfill) record whose new value is empty, because the record
+    /// at this later position has that value as its replaced one.
+    pub(super) successor: Option<Position>,
 }
 
 /// A record of which only the start is decoded. A search needs no more to skip it.
@@ -204,15 +255,17 @@ impl<'a> Record<'a> {
         self.decode(share).map(|(version, time, _)| (version, time))
     }
 
-    /// The version, and the one that it has replaced if the key existed.
-    pub(super) fn change(self) -> Result<(VersionData, Option<VersionData>), Corrupt> {
-        let (new, _, rest) = self.decode(Arc::new)?;
-        let (replaced, _): (Option<(&[u8], VersionData, Stamp)>, _) =
+    /// Decodes the rest of the record.
+    pub(super) fn change(self) -> Result<RecordedChange, Corrupt> {
+        let (new, time, rest) = self.decode(Arc::new)?;
+        let (replaced, rest): (Option<(&[u8], VersionData, Stamp)>, _) =
             binary::take(rest).ok_or(Corrupt)?;
-        Ok((new, replaced.map(|(_, old, stamp)| VersionData { stamp, ..old })))
+        let replaced = replaced.map(|(_, old, stamp)| VersionData { stamp, ..old });
+        let successor = if rest.is_empty() { None } else { binary::take(rest).ok_or(Corrupt)?.0 };
+        Ok(RecordedChange { new, time, replaced, successor })
     }
 
-    /// One of those two, with the record's key.
+    /// One of its versions, with the record's key.
     pub(super) fn with_key<'b>(self, data: &'b VersionData) -> Version<'b>
     where
         'a: 'b,

@@ -2,30 +2,16 @@
 
 use crate::blocks::Corrupt;
 use crate::files::{Directory, File, FileEntry, FileId, FileKind};
-use crate::id::Revision;
 use crate::store::Store;
-use crate::store::journal::files::{JournalFiles, Progress};
-use crate::store::journal::format::{ChangeFile, Record, Span, Table, read_list};
+use crate::store::journal::backfill::{Backfill, BackfilledFile};
+use crate::store::journal::files::JournalFiles;
+use crate::store::journal::format::{ChangeFile, Record, Table, read_list};
+use crate::store::journal::manifest::{Manifest, Supplement};
 use crate::store::journal::tables::{Row, Tables};
-use crate::store::journal::undo::Undo;
+use crate::store::journal::undo::{Reach, Undo};
 use crate::store::version::Position;
-use crate::time::UnixTime;
-use crate::values;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// What a checkpoint says about its files.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Manifest {
-    values: values::Manifest,
-    base: FileEntry,
-    changes: Vec<(FileEntry, Span)>,
-    rows: Vec<FileEntry>,
-    progress: Progress,
-    /// Where the undo history begins, if there is one.
-    oldest: Option<(Revision, UnixTime)>,
-}
 
 /// Why a checkpoint was not loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,43 +24,7 @@ pub(crate) enum LoadError {
     Interrupted,
 }
 
-impl Manifest {
-    /// Whether the files have every change that the store at `compacted` and `revision` needs.
-    fn is_valid(&self, compacted: Revision, revision: Revision) -> bool {
-        let Progress { base_revision, replayed_bytes, .. } = self.progress;
-        let oldest = self.oldest.map_or(compacted, |(oldest, _)| oldest);
-        let mut end = revision;
-        let is_unbroken = self.changes.iter().rev().all(|(_, span)| {
-            let last = std::mem::replace(&mut end, span.after);
-            span.last.position.revision == last && span.after < last
-        });
-        is_unbroken
-            && end <= base_revision.min(oldest).max(Revision(1))
-            && base_revision.max(oldest) <= compacted
-            && (self.progress.compacted, self.progress.revision) == (compacted, revision)
-            && replayed_bytes < u64::MAX / 2
-    }
-}
-
 impl Store {
-    /// What a local snapshot records about the files.
-    ///
-    /// # Panics
-    ///
-    /// If the store has changed since it has [written](Store::write_files) its files.
-    pub(crate) fn manifest(&self) -> Manifest {
-        let JournalFiles { base, changes, rows, progress, .. } = &*self.journal.files;
-        let base = base.as_ref().filter(|_| progress.revision == self.revision());
-        Manifest {
-            values: self.values.manifest(),
-            base: base.expect("the journal is written before its snapshot").entry,
-            changes: changes.iter().map(|changes| (changes.file.entry, changes.span)).collect(),
-            rows: rows.iter().map(|file| file.entry).collect(),
-            progress: *progress,
-            oldest: self.journal.undo.map(|undo| undo.oldest),
-        }
-    }
-
     /// Fills a store that has only its revisions and settings from the files of `manifest`. Blocks.
     /// Calls `proceed` before each block, and stops if that returns `false`.
     pub(crate) fn load_files(
@@ -84,17 +34,24 @@ impl Store {
         proceed: &dyn Fn() -> bool,
     ) -> Result<(), LoadError> {
         if !manifest.is_valid(self.compact_revision(), self.revision())
-            || !self.values.open_files(&manifest.values, directory)
+            || !self.values.open_files(&manifest.listing.values, directory)
         {
             return Err(LoadError::Invalid);
         }
         let open = |entry: &FileEntry| File::open(FileKind::Journal, *entry, directory);
-        let changes = manifest.changes.iter();
+        let Supplement { lifetimes, oldest_made_at, is_cut, backfilled } =
+            manifest.supplement(self);
+        let manifest = &manifest.listing;
+        let changes = manifest.changes.iter().zip(lifetimes);
         let base = open(&manifest.base);
         let mut files = JournalFiles {
             base: Some(base.clone()),
             changes: changes
-                .map(|(file, span)| ChangeFile { file: open(file), span: *span })
+                .map(|((file, span), lifetime)| ChangeFile {
+                    file: open(file),
+                    span: *span,
+                    lifetime,
+                })
                 .collect(),
             rows: manifest.rows.iter().map(open).collect(),
             tables: Tables::default(),
@@ -120,7 +77,17 @@ impl Store {
         let missing_value = self.values.files().last_missing_death(self.compact_revision());
         let lost = missing.map(ChangeFile::last).max(missing_value);
         self.journal.files = Arc::new(files);
-        self.journal.undo = manifest.oldest.map(|oldest| Undo { retention: Duration::MAX, oldest });
+        self.journal.undo = manifest.oldest.map(|(revision, time)| Undo {
+            retention: Duration::MAX,
+            oldest: Reach { revision, time, made_at: oldest_made_at },
+            // If the files have expired, this has no effect, because the rest spans the retention.
+            is_cut: is_cut || lost > Some(revision),
+        });
+        let backfilled = backfilled.iter().filter(|_| manifest.oldest.is_some());
+        let backfilled =
+            backfilled.map(|(file, span)| BackfilledFile { file: open(file), span: *span });
+        self.journal.backfill = Backfill::of(backfilled.collect());
+        self.journal.backfill.drop_lost(File::is_missing);
         self.raise_oldest(lost.unwrap_or_default());
         self.drop_unneeded_files();
         Ok(())

@@ -80,7 +80,7 @@ impl Store {
         let files = &self.journal.files;
         let changes = files.changes.iter().map(|changes| &changes.file);
         let journal = files.base.iter().chain(changes).map(|file| file.entry.length);
-        self.values.files().file_bytes() + journal.sum::<u64>()
+        self.values.files().file_bytes() + journal.sum::<u64>() + self.journal.backfill.file_bytes()
     }
 
     /// The memory of everything that a restart has to read, in bytes. A base takes less than that.

@@ -214,9 +214,8 @@ impl Decoded {
     /// Adds a later part. Returns `false` if it is malformed or out of order.
     fn push(&mut self, part: &[u8], is_local: bool) -> bool {
         if is_local && self.manifest.is_none() {
-            let Ok((manifest, [])) = postcard::take_from_bytes(part) else { return false };
-            self.manifest = Some(manifest);
-            true
+            self.manifest = Manifest::decode(part);
+            self.manifest.is_some()
         } else {
             self.store.push_encoded(part) && (!is_local || self.store.precedes_keys())
         }

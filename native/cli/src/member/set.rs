@@ -1,7 +1,7 @@
 //! `raft-cli member set`: changes the membership until it matches a list. It can be repeated and
 //! interrupted at any point, so an orchestrator can run it after every change of its settings.
 
-use super::{address, identify_new_node, print_change, request};
+use super::{address, execute, identify_new_node, request};
 use crate::error::CliError;
 use crate::output::Output;
 use raft_kv_client::{Client, ClientError, ConnectOptions};
@@ -179,7 +179,7 @@ async fn advance(
             Change::Remove(*node)
         }
     };
-    print_change(&change, &request(client, &change, false).await?, output)?;
+    execute(client, &change, output).await?;
     Ok(Progress::Changed)
 }
 

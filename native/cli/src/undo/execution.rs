@@ -9,7 +9,7 @@ use crate::past::respond;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use raft_kv_backup::Progress;
-use raft_kv_client::{ClientError, Request};
+use raft_kv_client::{ClientError, Error, Request};
 use raft_kv_core::client::plan::{BatchId, Instruction, Journal, Writer};
 use raft_kv_core::request::Response;
 use raft_kv_display::outcome::{Verifier, made_at};
@@ -26,7 +26,7 @@ pub(super) struct Execution<'a> {
 
 impl<'a> Execution<'a> {
     pub(super) fn new(run: &'a Run<'a>, plan: &'a mut PlanFile) -> Self {
-        let writer = plan.writer(run.status.txn_limits);
+        let writer = plan.writer(&run.status, run.overwrites);
         Self { run, plan, writer, progress: Progress::new(!run.output.json) }
     }
 
@@ -38,8 +38,18 @@ impl<'a> Execution<'a> {
             failed => failed,
         };
         if let Err(CliError::Request(failure)) = &result {
+            let (failure, cause, flag) = match failure {
+                ClientError::Api(Error::Compacted { .. }) => (
+                    &Error::ConditionFailed { revision: None }.into(),
+                    "the history since the preview is gone, so it is unknown whether someone has \
+                     created and deleted the missing keys again"
+                        .to_owned(),
+                    " --overwrite, which creates them anyway",
+                ),
+                _ => (failure, failure.to_string(), ""),
+            };
             let message = format!(
-                "stopped after {} of {}{} ({failure}); then {}",
+                "stopped after {} of {}{} ({cause}); then {}{flag}",
                 self.writer.keys(),
                 count_keys(self.plan.preview.writes()),
                 made_at(self.writer.journal()),

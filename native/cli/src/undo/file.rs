@@ -10,7 +10,7 @@ use crate::shared::EXIT_OTHER;
 use raft_kv_core::client::plan::{Action, Checkpoint, Header, Journal, Preview, Step, Writer};
 use raft_kv_core::config::REQUEST_BYTES_CEILING;
 use raft_kv_core::id::Incarnation;
-use raft_kv_core::request::TxnLimits;
+use raft_kv_core::request::{Status, TxnLimits};
 use raft_kv_display::kubernetes::Placement;
 use raft_kv_display::outcome::Outcome;
 use serde::Serialize;
@@ -281,8 +281,9 @@ impl PlanFile {
     }
 
     /// A writer that continues where the earlier commands have stopped.
-    pub(super) fn writer(&self, limits: TxnLimits) -> Writer {
-        Writer::new(limits, self.checkpoint, self.journal.clone())
+    pub(super) fn writer(&self, status: &Status, ignores_gaps: bool) -> Writer {
+        Writer::new(status.txn_limits, self.checkpoint, self.journal.clone())
+            .since(self.header.baseline_for(status), ignores_gaps)
     }
 
     /// Goes back to the first step.

@@ -34,7 +34,7 @@ use raft_kv_core::time::UnixTime;
 use raft_kv_core::wire::Frame;
 use raft_kv_net::clock::{cpu_time, wall_time};
 use raft_kv_net::tls::{Expiry, NodeTls, Validity};
-use raft_kv_net::websocket::{self, Encoding};
+use raft_kv_net::websocket::Dialect;
 use rustix::process::{Resource, getrlimit};
 use std::fmt;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ pub(crate) async fn answer(
     api: &Arc<Api>,
     account: &Account,
     query: Query,
-    encoding: Encoding,
+    dialect: Dialect,
 ) -> Result<(Message, Charge), Error> {
     let status = if matches!(query, Query::Metrics) { status(api).await } else { None };
     let api = api.clone();
@@ -101,7 +101,7 @@ pub(crate) async fn answer(
             Query::Diagnostics => Frame::Diagnostics(Box::new(diagnostics(&api))),
             Query::Metrics => Frame::Metrics(render(api, status)),
         };
-        websocket::encode(&frame, encoding)
+        dialect.encode(frame)
     };
     build(account, report, Message::len).await
 }
@@ -281,8 +281,17 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
     ] {
         out.gauge(name, help, value)?;
     }
-    let oldest_time = Some(store.oldest_time).filter(|time| time.0 > 0);
-    let oldest_time = oldest_time.map(|time| (Vec::new(), time.0 as f64 / 1e6));
+    if let Some(undo) = status.undo {
+        let help = "The node has every change of this many seconds.";
+        out.gauge("raft_kv_undo_reach_seconds", help, undo.reach_seconds)?;
+        let help = "For how long it should keep a change.";
+        out.gauge("raft_kv_undo_retention_seconds", help, undo.retention_seconds)?;
+        let help = "1 while the lack of room makes the reach shorter than the retention.";
+        out.gauge("raft_kv_undo_cut_short", help, u32::from(undo.is_cut_short))?;
+        let help = "1 while the node gets earlier changes from other members.";
+        out.gauge("raft_kv_undo_backfilling", help, u32::from(undo.is_backfilling))?;
+    }
+    let oldest_time = store.oldest_time.known().map(|time| (Vec::new(), time.0 as f64 / 1e6));
     let help = "The time of the revision to which undo reaches back.";
     out.gauges("raft_kv_undo_oldest_timestamp_seconds", help, oldest_time)?;
     let limits = [("quota", Limit::Quota), ("memory", Limit::Memory), ("disk", Limit::Disk)];

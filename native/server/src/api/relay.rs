@@ -9,7 +9,7 @@ use raft_kv_client::{ClientError, ConnectOptions, Connection, Login};
 use raft_kv_core::api::Caller;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::NodeId;
-use raft_kv_net::websocket::{self, Encoding, Socket};
+use raft_kv_net::websocket::{self, Dialect, Socket};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
@@ -26,7 +26,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const BUFFER_BYTES: usize = 8 << 10;
 
-/// Opens a connection to member `to`, on which that member serves `caller` in `encoding`.
+/// Opens a connection to member `to`, on which that member serves `caller` in `dialect`.
 ///
 /// # Errors
 /// [`ClientError::Unreachable`] if there is no such member or it does not respond, or its refusal.
@@ -34,7 +34,7 @@ pub(super) async fn open(
     api: &Api,
     caller: &Caller,
     to: NodeId,
-    encoding: Encoding,
+    dialect: Dialect,
 ) -> Result<Connection, ClientError> {
     let unreachable = |reason: &str| ClientError::Unreachable {
         address: String::new(),
@@ -46,7 +46,7 @@ pub(super) async fn open(
     let (cluster, deadline) =
         (Some(api.settings.identity.cluster), Instant::now() + CONNECT_TIMEOUT);
     let connection =
-        Connection::open(address, &options, cluster, encoding, deadline, CONNECT_TIMEOUT).await?;
+        Connection::open(address, &options, cluster, dialect, deadline, CONNECT_TIMEOUT).await?;
     if connection.welcome.node != to {
         return Err(unreachable("another node has its address"));
     }

@@ -33,8 +33,8 @@ use raft_kv_core::raft::Change;
 use raft_kv_core::request::Request;
 use raft_kv_core::wire::{Credentials, Frame, Welcome};
 use raft_kv_net::websocket::{
-    self, Arrival, Arrivals, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, PingLimiter, Socket,
-    invalid, with_send_timeout,
+    self, Arrival, Arrivals, ConnectionError, Dialect, Encoding, HANDSHAKE_TIMEOUT, PingLimiter,
+    Socket, invalid, with_send_timeout,
 };
 use std::future::pending;
 use std::sync::Arc;
@@ -282,8 +282,7 @@ impl<'a> Connection<'a> {
                     None => Err(ConnectionError::Closed("the watch stream ended".to_owned())),
                 },
                 report = next_report(&mut self.subscription) => {
-                    let frame = Frame::StatusReport(Box::new(report));
-                    let message = websocket::encode(&frame, self.encoding);
+                    let message = self.dialect().encode(Frame::StatusReport(Box::new(report)));
                     with_send_timeout(SEND_TIMEOUT, socket.send(message)).await
                 }
                 () = async { sleep(delay.unwrap_or_default()).await }, if delay.is_some() => Ok(()),
@@ -375,7 +374,7 @@ impl<'a> Connection<'a> {
                 if self.remote.may_be_peer =>
             {
                 let response = Box::pin(self.api.inbox.call(Caller::Node, request)).await;
-                return self.feed(socket, &Frame::Response { id, response }).await;
+                return self.feed(socket, Frame::Response { id, response }).await;
             }
             // A node sends these on behalf of its own client, with that client's token.
             Frame::Request { ref request, .. } if request.is_for_leader() => frame,
@@ -393,7 +392,7 @@ impl<'a> Connection<'a> {
             drop(frame);
             let refusal = asked.refusal(error.clone())?;
             self.pings.count().map_err(|_| ConnectionError::Protocol(error))?;
-            return self.feed(socket, &refusal).await;
+            return self.feed(socket, refusal).await;
         }
         websocket::refund(socket, bytes);
         let admitted = match frame {
@@ -419,7 +418,7 @@ impl<'a> Connection<'a> {
         };
         let Err(error) = admitted else { return Ok(()) };
         self.submit(requests);
-        self.feed(socket, &asked.refusal(error)?).await
+        self.feed(socket, asked.refusal(error)?).await
     }
 
     /// Checks a client that has not logged in. Its certificate may suffice, or nothing be needed.
@@ -440,7 +439,7 @@ impl<'a> Connection<'a> {
             Err(error) => (self.remote.unverified(), Err(error)),
         };
         let _ = self.set_caller(caller);
-        self.feed(socket, &Frame::LoggedIn(result)).await
+        self.feed(socket, Frame::LoggedIn(result)).await
     }
 
     /// Returns whether `caller` is logged in.
@@ -513,20 +512,20 @@ impl<'a> Connection<'a> {
             Frame::GetMetrics => Ok(Query::Metrics),
             Frame::GetClients => match self.api.auth.require_root(&self.caller).await {
                 Ok(()) => Ok(Query::Clients),
-                Err(error) => return self.feed(socket, &Frame::Clients(Err(error))).await,
+                Err(error) => return self.feed(socket, Frame::Clients(Err(error))).await,
             },
             Frame::Relay { .. } if !self.in_flight.is_empty() || self.watch.is_some() => {
                 Err(invalid("a connection with requests or watches cannot be relayed; use another"))
             }
             Frame::Relay { to } if to == self.welcome.node => {
                 self.is_relayed = true;
-                return self.feed(socket, &Frame::Relayed(Ok(self.welcome.clone()))).await;
+                return self.feed(socket, Frame::Relayed(Ok(self.welcome.clone()))).await;
             }
             Frame::Relay { to } => return self.relay(socket, to).await,
             Frame::Restore(step) => {
                 init::authorize(self.remote, "restore").map_err(ConnectionError::Protocol)?;
                 let accepted = restore::step(self.api, step).await;
-                return self.feed(socket, &Frame::RestoreAccepted(accepted)).await;
+                return self.feed(socket, Frame::RestoreAccepted(accepted)).await;
             }
             Frame::PermitBootstrap | Frame::PermitEmptyBootstrap => {
                 let ignores_archive = matches!(frame, Frame::PermitEmptyBootstrap);
@@ -534,7 +533,7 @@ impl<'a> Connection<'a> {
                     .and_then(|()| init::check_archive(&self.api.settings, ignores_archive))
                     .map_err(ConnectionError::Protocol)?;
                 let permitted = init::permit(self.api, ignores_archive).await;
-                return self.feed(socket, &Frame::BootstrapPermitted(permitted)).await;
+                return self.feed(socket, Frame::BootstrapPermitted(permitted)).await;
             }
             Frame::Backup => {
                 return backup_stream::send(self.api, &self.caller, socket, self.encoding).await;
@@ -552,7 +551,7 @@ impl<'a> Connection<'a> {
             _ => Err(invalid("unexpected frame; send a request, a watch or an observe frame")),
         };
         let query = query.map_err(ConnectionError::Protocol)?;
-        let answer = monitoring::answer(self.api, &self.account, query, self.encoding).await;
+        let answer = monitoring::answer(self.api, &self.account, query, self.dialect()).await;
         let (message, _charge) = answer.map_err(ConnectionError::Protocol)?;
         codec::feed(socket, &self.account, message, SEND_TIMEOUT).await
     }
@@ -563,12 +562,12 @@ impl<'a> Connection<'a> {
         let bytes = self.api.budget.capacity() / relay::BUDGET_DIVISOR;
         let _charge =
             self.account.charge(Purpose::Watch, bytes).map_err(ConnectionError::Protocol)?;
-        let mut member = match relay::open(self.api, &self.caller, to, self.encoding).await {
+        let mut member = match relay::open(self.api, &self.caller, to, self.dialect()).await {
             Ok(connection) => connection,
             Err(ClientError::Api(error)) => return Err(ConnectionError::Protocol(error)),
-            Err(failure) => return self.feed(socket, &Frame::Relayed(Err(failure.reason()))).await,
+            Err(failure) => return self.feed(socket, Frame::Relayed(Err(failure.reason()))).await,
         };
-        self.feed(socket, &Frame::Relayed(Ok(member.welcome))).await?;
+        self.feed(socket, Frame::Relayed(Ok(member.welcome))).await?;
         with_send_timeout(SEND_TIMEOUT, socket.flush()).await?;
         // The socket may be in the middle of a message when this ends, so no goodbye can follow.
         tokio::select! {
@@ -580,8 +579,8 @@ impl<'a> Connection<'a> {
     }
 
     /// Queues a small frame.
-    async fn feed(&mut self, socket: &mut Socket, frame: &Frame) -> Result<(), ConnectionError> {
-        let (message, limit) = (websocket::encode(frame, self.encoding), self.send_timeout());
+    async fn feed(&mut self, socket: &mut Socket, frame: Frame) -> Result<(), ConnectionError> {
+        let (message, limit) = (self.dialect().encode(frame), self.send_timeout());
         codec::feed(socket, &self.account, message, limit).await
     }
 
@@ -592,9 +591,9 @@ impl<'a> Connection<'a> {
         frame: impl FnOnce() -> Frame + Send + 'static,
         charge: Option<Charge>,
     ) -> Result<(), ConnectionError> {
-        let Some(charge) = charge else { return self.feed(socket, &frame()).await };
-        let (encoding, limit) = (self.encoding, self.send_timeout());
-        let encoded = charge.convert(move || websocket::encode(&frame(), encoding)).await;
+        let Some(charge) = charge else { return self.feed(socket, frame()).await };
+        let (dialect, limit) = (self.dialect(), self.send_timeout());
+        let encoded = charge.convert(move || dialect.encode(frame())).await;
         let (message, mut charge) = encoded.map_err(ConnectionError::Protocol)?;
         charge.shrink_to(2 * message.len());
         codec::feed(socket, &self.account, message, limit).await?;
@@ -654,6 +653,10 @@ impl<'a> Connection<'a> {
                 Err(ConnectionError::Closed("node is shutting down".to_owned()))
             }
         }
+    }
+
+    fn dialect(&self) -> Dialect {
+        Dialect { encoding: self.encoding, version: self.welcome.version }
     }
 
     fn send_timeout(&self) -> Duration {

@@ -133,6 +133,7 @@ mod tests {
             txn_limits: Default::default(),
             first_cluster: Default::default(),
             wall_time_lead_seconds: 0,
+            undo: None,
             waits: Default::default(),
         };
         let events = Vec::new();

@@ -217,7 +217,8 @@ impl<'a> Start<'a> {
                 None => startup::Content::of(inspected.position().standing()),
             },
             // Release 0.4 recorded no place, and gave this origin to every empty initial member.
-            is_founder: identity.origin != Origin::Joined && Marker::Place.of(dir).exists()?,
+            is_initial_member: identity.origin != Origin::Joined
+                && Marker::Place.of(dir).exists()?,
             is_doubted: doubt.is_some(),
             has_quarantined_data: quarantine::has_data(dir),
             marker: halt::read(dir)?,
@@ -312,7 +313,7 @@ impl<'a> Start<'a> {
         flags.is_directory_assumed = false;
         directory = Directory {
             cluster,
-            is_founder: decision == Decision::Create,
+            is_initial_member: decision == Decision::Create,
             // The replica keeps the doubt from here on.
             is_doubted: false,
             has_quarantined_data: quarantine::has_data(dir),

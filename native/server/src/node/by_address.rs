@@ -105,8 +105,8 @@ async fn find_later_member(
 ) -> Option<(NodeId, BootstrapMode)> {
     let was_founded_by = |cluster: ClusterId, subset: u32| {
         let chosen = (0..).zip(addresses).filter(|(bit, _)| subset >> bit & 1 == 1);
-        let founders: Vec<String> = chosen.map(|(_, address)| address.clone()).collect();
-        options.cluster_id(&founders).has_same_addresses(cluster)
+        let initial: Vec<String> = chosen.map(|(_, address)| address.clone()).collect();
+        options.cluster_id(&initial).has_same_addresses(cluster)
     };
     let everyone = (1 << addresses.len()) - 1;
     let responses = addresses.iter().filter(|at| *at != own).map(async |at| {

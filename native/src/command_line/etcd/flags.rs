@@ -160,8 +160,8 @@ pub(super) static TABLE: &[Row] = &[
     Row {
         flags: "undo-size=",
         treatment: Applied,
-        note: "Only in raft-kv: how much disk space they may take. The default is the quota, or a \
-               tenth of the disk if that is less",
+        note: "Only in raft-kv: how much disk space they may take. The default is the quota if one \
+               is set. They always leave a fifth of the disk free",
     },
     Row {
         flags: "cache-size=",

@@ -5,7 +5,7 @@ use super::client::Client;
 use crate::cluster::model::format::Clock;
 use raft_kv_core::api::{ChangePage, ChangeQuery, KeyRange, Moment, Read, StampedChange};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::{Goal, Planner, Selection, Step};
+use raft_kv_core::client::plan::{Baseline, Goal, Planner, Selection, Step};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Consistency, Reply, Request, TxnLimits};
@@ -23,6 +23,7 @@ pub(super) struct Comparison {
     pub differences: Option<Vec<Step>>,
     /// How much was read.
     pub bytes: usize,
+    pub baseline: Baseline,
 }
 
 /// Parses a revision, a duration before `now` such as `10m`, or a time of day such as `14:05`,
@@ -89,11 +90,15 @@ pub(super) async fn plan(
             bytes += page.changes.iter().map(StampedChange::size).sum::<usize>();
         }
         if bytes > bytes_max {
-            return Ok(Comparison { differences: None, bytes });
+            return Ok(Comparison {
+                differences: None,
+                bytes,
+                baseline: planner.baseline().clone(),
+            });
         }
         steps.extend(planner.on_response(response)?);
     }
-    Ok(Comparison { differences: Some(steps), bytes })
+    Ok(Comparison { differences: Some(steps), bytes, baseline: planner.baseline().clone() })
 }
 
 impl Comparison {

@@ -56,7 +56,9 @@ impl Plan {
         let mut header = Header::new(status.configuration.cluster_incarnation, &selection);
         let found =
             past::plan(client, selection, limits, Consistency::Linearizable, PLAN_BYTES_MAX);
-        let Some(mut steps) = found.await?.differences else { return Ok(None) };
+        let past::Comparison { differences, baseline, .. } = found.await?;
+        let Some(mut steps) = differences else { return Ok(None) };
+        header.baseline = Some(baseline);
         header.steps = steps.len() as u64;
 
         let mut review = Review::default();
@@ -68,16 +70,20 @@ impl Plan {
             steps =
                 placements.iter().map(|place| place.apply(steps[place.index].clone())).collect();
         }
-        Ok(Some(Self::new(header, limits, steps)))
+        Ok(Some(Self::new(header, &status, steps)))
     }
 
-    fn new(header: Header, limits: TxnLimits, steps: Vec<Step>) -> Self {
+    fn new(mut header: Header, status: &Status, steps: Vec<Step>) -> Self {
+        let limits = status.txn_limits;
         let mut preview = Preview::new(limits);
         let mut outcome = Outcome::default();
         for step in &steps {
             preview.add(step);
             outcome.add(step);
         }
+        header.warnings.extend(preview.space_warning(status));
+        let writer = Writer::new(limits, Checkpoint::default(), Journal::default())
+            .since(header.baseline_for(status), false);
         let diff = match &steps[..] {
             [Step { old: Some(old), new: Some(new), .. }] => {
                 Some(diff::rows(Value::of(new), Value::of(old), None))
@@ -96,7 +102,7 @@ impl Plan {
             preview,
             diff,
             restored_values,
-            writer: Writer::new(limits, Checkpoint::default(), Journal::default()),
+            writer,
             phase: Phase::Writing(None),
             outcome,
             skipped: Preview::default(),

@@ -9,7 +9,7 @@ use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::Filter;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
-use raft_kv_core::request::{Request, Status, StoreStatus};
+use raft_kv_core::request::{Request, Status, StoreStatus, UndoStatus};
 use raft_kv_display::history::{Row, Rows};
 use raft_kv_display::kubernetes::{self, marks_namespace};
 use std::collections::BTreeSet;
@@ -47,6 +47,8 @@ pub(super) struct Recent {
     until: Revision,
     /// Whether the history is known to start at `since`.
     pub is_oldest: bool,
+    /// How far back the node's undo history reaches, unless it has every change.
+    pub undo: Option<UndoStatus>,
 }
 
 /// Parses words such as `user:ann is:delete namespace:shop pods -leases`. A plain word is a part of
@@ -69,8 +71,9 @@ pub(super) fn parse_filter(text: &[u8]) -> Filter {
 
 /// Reads what has followed the `known` result.
 pub(super) async fn load(client: Client, scope: Scope, known: Recent) -> Result<Recent, Error> {
-    let StoreStatus { revision, oldest_revision, .. } =
-        Status::try_from(client.call(Request::Status).await?)?.store;
+    let Status { store: StoreStatus { revision, oldest_revision, .. }, undo, .. } =
+        client.call(Request::Status).await?.try_into()?;
+    let undo = undo.filter(|_| oldest_revision > Revision(1));
     let until = scope.until.unwrap_or(revision).min(revision);
     let known = if known.until <= until { known } else { Recent::default() };
     // `raft-cli ui` may reach further than the node, but that is slow, so it takes a click.
@@ -110,7 +113,14 @@ pub(super) async fn load(client: Client, scope: Scope, known: Recent) -> Result<
     let mut rows = Rows::default();
     revisions.iter().rev().for_each(|row| rows.push(row.clone()));
     let rows = rows.finish().into_iter().rev().collect();
-    Ok(Recent { rows, revisions: revisions.into(), since, until, is_oldest: Some(since) <= start })
+    Ok(Recent {
+        rows,
+        revisions: revisions.into(),
+        since,
+        until,
+        is_oldest: Some(since) <= start,
+        undo,
+    })
 }
 
 /// One row for each revision of a window, oldest first, or `None` if the window is too dense.

@@ -31,6 +31,8 @@ pub(super) fn name(packet: &Packet) -> &'static str {
         PeerBody::Quota(_) => "Quota",
         PeerBody::Repair(_) => "Repair",
         PeerBody::Speed(_) => "Speed check",
+        PeerBody::Clock(_) => "Clock",
+        PeerBody::Backfill(_) => "Backfill",
         PeerBody::Testimony(_) => "History check",
         PeerBody::Profile(_) => "Profile",
         PeerBody::StateCheck(_) => "State check",
@@ -75,6 +77,8 @@ pub(super) fn content(packet: &Packet) -> String {
             PeerBody::Profile(_) => "This is my name.".to_owned(),
             PeerBody::Repair(_) => "A value is corrupt.".to_owned(),
             PeerBody::Speed(_) => "Is your disk faster than mine?".to_owned(),
+            PeerBody::Clock(_) => "What time is it?".to_owned(),
+            PeerBody::Backfill(_) => "What happened before I joined?".to_owned(),
             PeerBody::Testimony(_) => "These leaders have written my log.".to_owned(),
             PeerBody::Quota(_) => "Space is short.".to_owned(),
             PeerBody::StateCheck(_) => "Let us compare our state machines.".to_owned(),
@@ -215,6 +219,10 @@ pub(super) fn rule(packet: &Packet) -> &'static str {
             PeerBody::Profile(_) => "The configuration tells clients where each member is.",
             PeerBody::Repair(_) => "A node gets the values that its disk has lost from the others.",
             PeerBody::Speed(_) => "A node that waits for its disk finds out if the others do too.",
+            PeerBody::Clock(_) => {
+                "The voters compare their clocks, so that a wrong one is ignored."
+            }
+            PeerBody::Backfill(_) => "A node gets the undo history that it lacks from the others.",
             PeerBody::Testimony(_) => "A node notices a leader that lacks committed entries.",
             PeerBody::Quota(_) => "Every member must have room for the whole store.",
             PeerBody::StateCheck(_) => {

@@ -60,6 +60,7 @@ struct State {
     /// The files of the snapshot that a restart would load. The replica's store cannot stand in for
     /// this, because it is dropped when the node stops.
     committed: StoreFiles,
+    /// The highest revision if the node keeps no undo history.
     undo_released: Revision,
     closed_at: Instant,
 }
@@ -68,6 +69,9 @@ impl State {
     fn hold(&mut self, listed: StoreFiles) {
         self.committed = listed;
         self.committed.give_up_undo(self.undo_released);
+        if self.undo_released == Revision(u64::MAX) {
+            self.committed.give_up_backfill(self.undo_released);
+        }
     }
 }
 
@@ -162,7 +166,7 @@ impl ReadAt for StoredFile {
 
 /// Makes the next read of these bytes come from the device. Does nothing outside Linux.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the call"))]
-fn uncache(file: &File, offset: u64, length: usize) {
+pub(in crate::storage) fn uncache(file: &File, offset: u64, length: usize) {
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{Advice, fadvise};
@@ -237,6 +241,7 @@ impl DataFiles {
         let state = &mut *lock(&self.state);
         state.undo_released = state.undo_released.max(until);
         state.committed.give_up_undo(until);
+        state.committed.give_up_backfill(until);
     }
 
     /// The highest revision that [`DataFiles::release_undo`] has been given.

@@ -1,4 +1,5 @@
-//! The *reserve*: a file without content, which holds disk space for checkpoints.
+//! The *reserve*: a file without content, which holds disk space for checkpoints, and for the log
+//! on a copy-on-write file system.
 //!
 //! The replica [decides](raft_kv_core::replica::storage::StorageTask::KeepReserve) how large it is.
 //! It stays across a restart, so that a node which starts on a full disk has it too.
@@ -28,7 +29,8 @@ pub(crate) struct Reserve {
     dir: PathBuf,
     /// The size that it should have, once the replica has said so.
     wanted_bytes: Mutex<Option<u64>>,
-    /// Held while the file changes. That can take long, so the writer thread never locks this.
+    /// Held while the file changes. That can take long, so the writer thread locks this only on a
+    /// full disk.
     changing: Mutex<()>,
     /// Whether it may have another size than it should.
     needs_resize: AtomicBool,

@@ -62,9 +62,7 @@ pub(in crate::storage) fn report_removal(until: Revision, reason: Removal) {
     static THROTTLE: Throttle = Throttle::new();
     let cause = match reason {
         Removal::Expired | Removal::Purged => return,
-        Removal::Size => {
-            "it has reached --undo-size, which by default is a tenth of the disk or the quota"
-        }
+        Removal::Size => "it has reached --undo-size, or else the quota",
         Removal::Space => "less than a fifth of the disk would stay free",
         Removal::Corruption => "a journal file is corrupt or missing; check the disk",
         Removal::Gap => "a leader's snapshot or a full disk has left a gap after it",

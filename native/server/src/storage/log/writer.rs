@@ -304,6 +304,7 @@ impl Writer {
                 Ok(true) => {}
                 Ok(false) | Err(Failure::Shutdown) => return Ok(()),
                 Err(Failure::Lost(error)) => return Err(error),
+                Err(Failure::Unreadable(_)) => unreachable!("that only skips its checkpoint"),
                 Err(Failure::Io { path, error }) => {
                     // A removed directory is the better explanation.
                     self.check_files()?;
@@ -473,7 +474,6 @@ impl Writer {
                 }
                 Op::Write { number, offset, bytes } => {
                     let bytes = padded(offset, bytes);
-                    // Copy-on-write file systems need free space even for a preallocated segment.
                     self.retry_while_full(|writer| writer.write(number, offset, &bytes))?;
                     self.unsynced.has_records = true;
                     self.is_marked = false;
@@ -489,8 +489,16 @@ impl Writer {
 
     fn write(&self, number: u64, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
         let file = self.segments.get(&number).expect("only an open segment is written to");
-        let written = file.write_all_at(bytes, offset);
+        // Copy-on-write file systems need free space even for a preallocated segment.
+        let write = || file.write_all_at(bytes, offset);
+        let written = self.write_to_log(write);
         written.map_err(|error| Failure::new(&self.dir.segment(number), error))
+    }
+
+    /// Runs `write`, with the space of the reserve if that is on the log's disk and nothing else is
+    /// free. The reserve is for the deletes that make room, and those go through the log first.
+    fn write_to_log(&self, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+        if self.dir.log_path() == self.dir.path() { self.reserve.lend_to(write) } else { write() }
     }
 
     /// Runs `operation`, and retries while the disk is full. Waiting is safe, because the write has
@@ -533,7 +541,7 @@ impl Writer {
         let mut open = || {
             self.preallocator.take_as(&path)?;
             let file = descriptors::retry(|| File::options().write(true).open(&path))?;
-            file.write_all_at(header, 0)?;
+            self.write_to_log(|| file.write_all_at(header, 0))?;
             // One entry can be larger than a spare. The length must be final before it is tracked.
             if file.metadata()?.len() < bytes {
                 file.set_len(bytes.next_multiple_of(PAGE_BYTES))?;
@@ -622,6 +630,8 @@ enum Failure {
     Io { path: PathBuf, error: io::Error },
     /// A file that recovery needs is gone.
     Lost(NodeError),
+    /// This file of a checkpoint does not have what was written to it.
+    Unreadable(PathBuf),
     /// The node shut down while a write was waiting for free space.
     Shutdown,
 }

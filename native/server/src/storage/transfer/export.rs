@@ -194,7 +194,7 @@ pub fn read(
 fn loss(reason: &str, state: &Snapshot) -> String {
     let index = state.meta.last.index;
     let revision = state.store.revision();
-    let time = Some(state.store.time_of(revision)).filter(|time| time.0 > 0);
+    let time = state.store.time_of(revision).known();
     let time = time.map(|time| format!(", written at {}", format_time(time))).unwrap_or_default();
     format!(
         "the directory is corrupt ({reason}), so all writes after entry {index} are lost; the last \

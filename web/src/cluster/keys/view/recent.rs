@@ -10,6 +10,7 @@ use raft_kv_core::api::KeyRange;
 use raft_kv_core::id::Revision;
 use raft_kv_display::escape;
 use raft_kv_display::history::Row;
+use raft_kv_display::history::undo_reach;
 
 pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
     let (recent, location) = (&model.folder.recent, &model.location);
@@ -43,7 +44,10 @@ pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
     };
     let rows = recent.value().into_iter().flat_map(|page| page.rows.iter());
     let rows = VNode::of("ul", "scroll").children(rows.map(|it| row(it, model, buttons)));
-    VNode::of("section", "card key-feed").child(heading).children(filter).child(rows).child(state)
+    let reach = recent.value().and_then(|page| page.undo).map(undo_reach);
+    let reach = reach.map(|reach| note(&format!("Undo on this node reaches back {reach}.")));
+    let feed = VNode::of("section", "card key-feed").child(heading).children(filter);
+    feed.child(rows).child(state).children(reach)
 }
 
 fn row(row: &Row, model: &Model, buttons: &mut Buttons) -> VNode {

@@ -151,7 +151,7 @@ pub(super) fn open(part: &PrefixUsage, prefix: &[u8]) -> Action {
 
 /// Returns `None` if the time is unknown.
 pub(super) fn time(time: UnixTime, clock: Clock) -> Option<String> {
-    (time.0 > 0).then(|| clock.date_time(Instant(time.0)))
+    time.known().map(|time| clock.date_time(Instant(time.0)))
 }
 
 pub(super) fn author(stamp: &Stamp) -> Option<String> {

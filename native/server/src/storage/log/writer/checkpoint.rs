@@ -6,7 +6,7 @@
 //!
 //! 1. A background thread *prepares* it: new value and journal files, and the snapshot under a
 //!    temporary name. Recovery uses none of these files, so after a failure they can all be
-//!    deleted.
+//!    deleted. A sole member then reads them back, because it has no other copy.
 //! 2. The writer thread *commits* it, in [`Writer::commit_checkpoint`]. Nothing else changes which
 //!    checkpoint a restart loads, or releases the files of the previous one.
 //!
@@ -15,12 +15,13 @@
 
 use super::{Failure, Writer};
 use crate::background;
+use crate::descriptors;
 use crate::metrics::Fsyncs;
 use crate::storage::clones::Progress;
 use crate::storage::files::SYNC_BYTES;
-use crate::storage::files::data::DataFiles;
+use crate::storage::files::data::{DataFiles, uncache};
 use crate::storage::files::datadir::DataDir;
-use crate::storage::files::name::Name;
+use crate::storage::files::name::{Name, file_name};
 use crate::storage::files::reserve::{Backed, Reserve};
 use crate::storage::system::limits::measure_volume;
 use raft_kv_core::id::EntryId;
@@ -29,7 +30,7 @@ use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
 use raft_kv_core::store::journal::StoreFiles;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
-use std::fs;
+use std::fs::{self, File};
 use std::io::Write as _;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
@@ -135,6 +136,11 @@ impl Writer {
                 // The thread has given up on a read, or has panicked. Either stops the node.
                 Err(cause) => resume_unwind(cause),
                 Ok(Ok(prepared)) => Checkpoint::Prepared(Box::new(prepared)),
+                Ok(Err((_, Failure::Unreadable(path)))) => {
+                    let reason = "does not have what was written to it; check the disk";
+                    self.skip_checkpoint(&format!("{} {reason}", path.display()));
+                    Checkpoint::None
+                }
                 Ok(Err((snapshot, failure))) => {
                     failure.ignore_if_full()?;
                     self.report_shortage();
@@ -206,13 +212,18 @@ fn prepare(
     fsyncs: &Fsyncs,
 ) -> Result<Prepared, Failure> {
     // A retry needs the original, which does not have the files of this attempt.
+    let earlier = snapshot.store.files();
     let mut snapshot = snapshot.clone();
     let free_bytes = measure_volume(dir.path()).map_or(u64::MAX, |volume| volume.free_bytes);
     let free_bytes = free_bytes.saturating_add(reserve.bytes());
     let mut directory = data_files.directory(|bytes| progress.advance(bytes)).backed_by(reserve);
     let written = snapshot.store.write_files(&mut directory, free_bytes);
     written.map_err(|_| Failure::new(dir.path(), directory.take_failure()))?;
+    snapshot
+        .read_back(&earlier)
+        .map_err(|id| Failure::Unreadable(dir.path().join(file_name(id))))?;
 
+    let mut expected = snapshot.is_only_copy().then(Vec::new);
     let files = snapshot.store.files();
     let meta = snapshot.meta.clone();
     let path = dir.snapshot(meta.last);
@@ -229,6 +240,7 @@ fn prepare(
                 file.sync_data()?;
                 fsyncs.snapshot.record(started_at.elapsed(), 1);
             }
+            expected.iter_mut().for_each(|bytes| bytes.extend_from_slice(&chunk));
             offset += chunk.len() as u64;
             if is_last {
                 return Ok(());
@@ -236,5 +248,18 @@ fn prepare(
         }
     });
     let temporary = written.map_err(|error| Failure::new(&path, error))?;
+    if expected.is_some_and(|bytes| !has_content(&temporary, &bytes)) {
+        let _ = fs::remove_file(&temporary);
+        return Err(Failure::Unreadable(temporary));
+    }
     Ok(Prepared { meta, temporary, files })
+}
+
+/// Whether the device has `bytes` in the file at `path`.
+fn has_content(path: &Path, bytes: &[u8]) -> bool {
+    let read = || {
+        uncache(&File::open(path)?, 0, bytes.len());
+        fs::read(path)
+    };
+    descriptors::retry(read).is_ok_and(|found| found == bytes)
 }
