@@ -34,7 +34,8 @@ pub(crate) use crate::collections::key::{Key, KeyRef};
 pub use alarm::{ALARMS_MAX, Alarm};
 pub(crate) use auth::FIRST_KEY;
 pub use auth::{
-    Access, AuthChange, AuthInfo, AuthQuery, Caller, NAME_BYTES_MAX, Name, Permission, ROOT, Secret,
+    ACCESS_VERSION, Access, AuthChange, AuthInfo, AuthQuery, Caller, NAME_BYTES_MAX, Name,
+    Permission, ROOT, Secret,
 };
 pub use backups::{BackupRecord, Backups};
 pub use changes::{ChangePage, ChangeQuery, Moment, StampedChange};

@@ -268,6 +268,16 @@ impl Error {
         }
     }
 
+    /// Whether a working node has turned the request down, so that it has had no effect.
+    pub fn is_refusal(&self) -> bool {
+        let may_be_executed = matches!(
+            self,
+            Self::ResultOmitted { .. } | Self::SessionExpired | Self::SequencePassed
+        );
+        matches!(self, Self::Overloaded { .. } | Self::DiskFull)
+            || !(may_be_executed || self.is_transient())
+    }
+
     /// Whether the request may succeed after a new log-in.
     pub fn needs_login(&self) -> bool {
         matches!(self, Self::Auth { reason } if reason.needs_login())

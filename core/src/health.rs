@@ -18,6 +18,7 @@ use crate::id::NodeId;
 use crate::time::UnixTime;
 use serde::Serialize;
 use std::cmp::Reverse;
+use std::time::Duration;
 
 /// The number of findings that a verdict spells out.
 const DETAILS_MAX: usize = 3;
@@ -68,6 +69,25 @@ pub struct Health {
 }
 
 impl Health {
+    /// Adds the check of the observer's own certificate, which has this much time `left`.
+    pub fn check_own_certificate(&mut self, left: Duration, is_due_for_renewal: bool) {
+        let days = left.as_secs() / 86_400;
+        let found = match days {
+            0..2 => format!("this client's certificate expires in {} h", left.as_secs() / 3_600),
+            _ => format!("this client's certificate expires in {days} days"),
+        };
+        let advice = "issue a new one with raft-cli certs client";
+        let finding = match is_due_for_renewal {
+            true => Level::Warn.because("A certificate expires soon", found, advice),
+            false => Finding::ok(&found),
+        };
+        if finding.level > self.level {
+            (self.level, self.title) = (finding.level, finding.title.clone());
+            self.detail = format!("{} {}", finding.sentence(), self.detail);
+        }
+        self.checks.push(("client", finding));
+    }
+
     /// Judges a cluster at the observer's wall-clock time `now`. Returns `None` if no member
     /// reports, which proves nothing about the cluster.
     pub fn of(state: &ClusterState, now: UnixTime) -> Option<Self> {

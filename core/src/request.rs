@@ -12,9 +12,9 @@ pub use size::ReplySize;
 pub use waits::{Stall, Wait, Waits};
 
 use crate::api::{
-    Alarm, AuthInfo, Backups, ChangePage, KeyHistory, LeaseInfo, LeaseList, LeasePage, LeaseUsage,
-    Outcome, RangeResult, Read, Receipt, Renewed, ReplicaCount, Session, StoreHash, Txn, TxnResult,
-    Usage, Write,
+    Alarm, AuthInfo, AuthQuery, Backups, Caller, ChangePage, KeyHistory, KeyRange, LeaseInfo,
+    LeaseList, LeasePage, LeaseUsage, Outcome, RangeResult, Read, Receipt, Renewed, ReplicaCount,
+    Session, StoreHash, Txn, TxnResult, Usage, Write,
 };
 use crate::archive::LogPage;
 use crate::config::Limits;
@@ -610,9 +610,39 @@ impl Store {
         self.read_when_idle(Duration::ZERO, read, limits, budget)
     }
 
-    /// Like [`Store::read`], on a node that has applied no command for the time `idle`. The leases
-    /// then have that much less left.
-    pub(crate) fn read_when_idle(
+    /// Like [`Store::read`], with the permissions of `caller`, on a node that has applied no
+    /// command for the time `idle`. The leases then have that much less left.
+    ///
+    /// # Errors
+    ///
+    /// Also [`Error::Auth`] if `caller` may not see the result.
+    pub fn read_as(
+        &self,
+        caller: &Caller,
+        idle: Duration,
+        read: &Read,
+        limits: &Limits,
+        budget: &mut WorkBudget,
+    ) -> Result<Reply, ReadError> {
+        self.authorize_read(caller, read).map_err(Error::from)?;
+        let is_limited = |keys: &KeyRange| !self.auth().reaches_undo_history(caller, keys);
+        Ok(match read {
+            Read::History { key, before } if is_limited(&KeyRange::Key(key.clone())) => {
+                Reply::History(self.uncompacted_history(key, *before, limits, budget)?)
+            }
+            Read::Changes(query) if is_limited(&query.keys) => {
+                Reply::Changes(Box::new(self.uncompacted_changes(query, limits, budget)?))
+            }
+            Read::Auth(AuthQuery::OwnPermissions)
+                if let Some(permissions) = self.auth().permissions_of(caller) =>
+            {
+                Reply::Auth(AuthInfo::Permissions(permissions))
+            }
+            _ => self.read_when_idle(idle, read, limits, budget)?,
+        })
+    }
+
+    fn read_when_idle(
         &self,
         idle: Duration,
         read: &Read,

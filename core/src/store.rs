@@ -25,6 +25,7 @@
 //! | `references` | Finds the versions that refer to large values |
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
 //! | `jump` | The first revision of a restored cluster |
+//! | `erasure` | Erasing the old values of some keys |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
 mod accounts;
@@ -37,6 +38,7 @@ mod changes;
 mod claims;
 mod comparison;
 mod digest;
+mod erasure;
 pub mod footprint;
 mod history;
 pub mod journal;
@@ -65,6 +67,7 @@ use crate::config::Limits;
 use crate::id::{Incarnation, Index, Revision};
 use crate::store::auth::Auth;
 use crate::store::claims::Claims;
+use crate::store::erasure::Erasures;
 use crate::store::journal::Journal;
 use crate::store::jump::Jump;
 use crate::store::lease::Leases;
@@ -91,6 +94,7 @@ pub struct Store {
     values: Values,
     /// The files that have the rest. They are local too.
     journal: Journal,
+    erasures: Erasures,
     leases: Leases,
     claims: Claims,
     sessions: Sessions,
@@ -129,7 +133,8 @@ pub struct Evictions {
     pub reach: Duration,
 }
 
-/// A [purge](crate::api::Write::Purge). The default stands for none.
+/// A [purge](crate::api::Write::Purge). The default stands for none. The purge of
+/// [some keys](crate::api::Write::PurgeKeys) changes only the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Purge {
     /// Its entry in the log.

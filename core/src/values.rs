@@ -84,6 +84,7 @@ use cache::Cache;
 use file::{ValueFile, WriteError};
 use repair::Repairs;
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 /// The large values of a store: its cache, its files, and the copies that repair those.
 #[derive(Clone, Debug, Default)]
@@ -141,11 +142,14 @@ impl Values {
         self.cache.remove(handle.id);
     }
 
-    /// The bytes of `value` if they are in memory, and otherwise its handle.
+    /// The bytes of `value` if they are in memory, and otherwise its handle. An erased value has
+    /// none.
     #[inline]
     pub(crate) fn peek<'a>(&'a self, value: &'a Value) -> Result<&'a Bytes, Handle> {
+        static NONE: LazyLock<Bytes> = LazyLock::new(Bytes::new);
         match value {
             Value::Inline { bytes, .. } => Ok(bytes),
+            Value::Erased { .. } => Ok(&NONE),
             Value::Stored(handle) => {
                 self.cache.get(handle.id).or_else(|| self.repairs.copy(handle.id)).ok_or(*handle)
             }
@@ -344,6 +348,12 @@ impl Values {
         self.files.count_deaths(deaths);
     }
 
+    /// Has the files rewritten that may have one of the `erased` values, or one that has died up to
+    /// the horizon. Nothing tells any more to which key such a value belonged.
+    pub(crate) fn condemn(&mut self, erased: impl Iterator<Item = Handle>) {
+        self.files.condemn(erased);
+    }
+
     /// How many bytes the rewrites that are due would gain. Visits each file, but reads none.
     pub(crate) fn collectable_bytes(&self, collection: Collection) -> u64 {
         let usual = self.rewrites(collection, None).into_iter().map(|rewrite| rewrite.gained_bytes);
@@ -465,7 +475,9 @@ impl Values {
     pub(crate) fn audit(&self, current: impl Iterator<Item = Reference>) -> Result<u64, u64> {
         let mut dead_bytes = 0;
         for (file, bytes) in self.files.list().iter().zip(self.files.bytes_by_file(current)) {
-            if file.usage.current_bytes != bytes {
+            // The deaths of erased values are not counted, because their files are rewritten
+            // anyway.
+            if file.usage.current_bytes != bytes && !file.usage.is_condemned() {
                 return Err(file.number());
             }
             dead_bytes += file.usage.total_bytes - file.usage.needed_bytes(self.files.horizon());

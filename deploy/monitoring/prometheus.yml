@@ -12,7 +12,7 @@ scrape_configs:
     static_configs:
       - targets: [localhost:8001, localhost:8002, localhost:8003]
     # For nodes with TLS, uncomment these lines. The files come from
-    # `raft-cli certs client CERTS_DIR prometheus --out /etc/prometheus/raft-kv`.
+    # `raft-cli certs client CERTS_DIR prometheus --monitor --out /etc/prometheus/raft-kv`.
     # scheme: https
     # tls_config:
     #   ca_file: /etc/prometheus/raft-kv/ca.crt

@@ -65,16 +65,16 @@ impl Row {
         let namespace = item.key.strip_prefix(NAMESPACES).map(Bytes::copy_from_slice);
         let phase = match item.value {
             Some(_) if marks_namespace(item) => Phase::Terminating,
-            Some(_) => Phase::Active,
-            None => Phase::Gone,
+            None if item.is_delete() => Phase::Gone,
+            _ => Phase::Active,
         };
         (is_accepted || (namespace.is_some() && filter.accepts_key(&item.key))).then(|| Self {
             first: item.mod_revision,
             last: item.mod_revision,
             stamp: stamp.clone(),
             name: Bytes::copy_from_slice(&item.key),
-            puts: (is_accepted && item.value.is_some()).into(),
-            deletes: (is_accepted && item.value.is_none()).into(),
+            puts: (is_accepted && !item.is_delete()).into(),
+            deletes: (is_accepted && item.is_delete()).into(),
             detail: None,
             namespace: namespace.clone().filter(|_| is_start && is_accepted),
             phases: Vec::from_iter(namespace.map(|name| (name, phase))),
@@ -245,6 +245,7 @@ pub fn folder_length(key: &[u8]) -> usize {
 
 /// What a put has written, on one line: the first changed field, or else the start of the value.
 pub fn detail(new: Value<'_>, previous: Option<Value<'_>>) -> String {
+    let previous = previous.filter(|previous| !previous.is_purged() && !new.is_purged());
     let change = previous.and_then(|previous| diff::summary(previous, new));
     change.unwrap_or_else(|| new.preview()).replace(['\n', '\t'], " ")
 }
@@ -281,7 +282,7 @@ mod tests {
                 value: value.map(Bytes::from),
                 create_revision: Revision(1),
                 mod_revision: Revision(revision),
-                version: 1,
+                version: value.is_some().into(),
                 lease: None,
             };
             let stamp = Stamp { time: UnixTime(revision * 100_000), author: None };

@@ -56,6 +56,7 @@ impl Line {
 pub struct Value<'a> {
     bytes: &'a [u8],
     is_masked: bool,
+    is_purged: bool,
 }
 
 /// One formatted part of a value.
@@ -73,7 +74,8 @@ impl<'a> Value<'a> {
     /// The value of `item`, which is masked if it is a secret. That of a delete is empty.
     pub fn of(item: &'a Item) -> Self {
         let bytes = item.value.as_deref().unwrap_or_default();
-        Self { bytes, is_masked: !bytes.is_empty() && secret::is_secret(&item.key, bytes) }
+        let is_masked = !bytes.is_empty() && secret::is_secret(&item.key, bytes);
+        Self { bytes, is_masked, is_purged: item.is_purged() }
     }
 
     /// Removes the mask, if the user has asked for that.
@@ -83,6 +85,10 @@ impl<'a> Value<'a> {
 
     pub fn is_masked(self) -> bool {
         self.is_masked
+    }
+
+    pub fn is_purged(self) -> bool {
+        self.is_purged
     }
 
     /// Whether the value is neither masked nor in need of decoding.
@@ -100,6 +106,7 @@ impl<'a> Value<'a> {
     pub fn preview(self) -> String {
         match self.object() {
             Some(object) => kubernetes::title(&object),
+            None if self.is_purged => "(purged)".to_owned(),
             None if self.is_masked => MASK.to_owned(),
             None => escape::preview(self.bytes),
         }

@@ -57,6 +57,7 @@ impl fmt::Display for DisplayRequest<'_> {
                         None => write!(f, "transaction"),
                     },
                     Write::Purge => write!(f, "purge the history"),
+                    Write::PurgeKeys(_) => write!(f, "purge the old values of some keys"),
                     Write::Compact { revision } => write!(f, "compact to revision {revision}"),
                     Write::Grant { ttl, .. } => write!(f, "grant a lease of {ttl} s"),
                     Write::KeepAlive { id } => write!(f, "renew lease {id}"),

@@ -5,6 +5,7 @@
 //! every revision, and computes each response on the spot.
 
 mod access;
+mod erasures;
 mod keys;
 mod owners;
 mod past;
@@ -79,6 +80,9 @@ pub(crate) struct Model {
 pub(crate) struct State {
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
+    /// The revision of the last purge of all keys, and the purges of some with their revisions.
+    pub(crate) purged: Revision,
+    pub(crate) purged_keys: Arc<Vec<(KeyRange, Revision)>>,
     /// The latest time of any command, and the author of the last one.
     stamp: Stamp,
     /// The limits on memory and on the disks, in bytes.
@@ -203,9 +207,11 @@ impl Model {
         let stopped_by: &[AlarmKind] = match write {
             Write::Txn(txn) if !has_put(txn) => &[AlarmKind::Corrupt],
             Write::Txn(_) | Write::Grant { .. } => &[AlarmKind::Corrupt, AlarmKind::NoSpace],
-            Write::Compact { .. } | Write::Purge | Write::Revoke { .. } | Write::RevokeOwned(_) => {
-                &[AlarmKind::Corrupt]
-            }
+            Write::Compact { .. }
+            | Write::Purge
+            | Write::PurgeKeys(_)
+            | Write::Revoke { .. }
+            | Write::RevokeOwned(_) => &[AlarmKind::Corrupt],
             _ => &[],
         };
         if let Some(alarm) = state.alarms.iter().find(|it| stopped_by.contains(&it.kind)) {
@@ -279,6 +285,9 @@ impl Model {
             }
             Write::Compact { revision } => state.compacted = state.readable(*revision)?,
             Write::Purge => self.purge(state),
+            Write::PurgeKeys(keys) => {
+                Arc::make_mut(&mut state.purged_keys).push((keys.clone(), state.revision));
+            }
             Write::Raise(alarm) => _ = state.alarms.insert(*alarm),
             Write::Disarm(alarm) => _ = state.alarms.remove(alarm),
             Write::RecordBackup(_) => {}
@@ -290,7 +299,9 @@ impl Model {
                 self.sessions.limit = settings.sessions_max as usize;
                 state.cluster_version = state.cluster_version.max(settings.cluster_version);
             }
-            Write::Auth(change) => state.rules = Arc::new(state.rules.after(change)?),
+            Write::Auth(change) => {
+                state.rules = Arc::new(state.rules.after(change, state.cluster_version)?);
+            }
         }
         Ok(Reply::Done { revision: state.revision })
     }
@@ -325,7 +336,7 @@ impl Model {
             self.revisions.push(Arc::new(unchanged));
             state.revision = last.next();
         }
-        state.compacted = state.revision;
+        (state.compacted, state.purged) = (state.revision, state.revision);
     }
 
     /// Runs a transaction on a copy of the keys. The error of a put takes precedence over that of
@@ -501,7 +512,9 @@ impl Model {
         let is_write = matches!(expected, Ok(Reply::Txn(TxnResult { receipt: Some(_), .. })));
         match (expected, response) {
             (Ok(Reply::Txn(txn)), Err(Error::ResultOmitted { revision, succeeded })) => {
-                (txn.revision, txn.succeeded) == (*revision, *succeeded) && is_too_large && is_write
+                (txn.revision, txn.succeeded) == (*revision, *succeeded)
+                    && (is_too_large || self.may_be_erased(txn))
+                    && is_write
             }
             _ if is_too_large => !is_write && matches!(response, Err(Error::TooLarge { .. })),
             (Ok(Reply::Hash(expected)), Ok(Reply::Hash(found))) => {
@@ -528,7 +541,7 @@ impl Model {
     pub(crate) fn read(&self, index: Index, read: &Read) -> Response {
         let state = self.state(index);
         let (revision, current) = (state.revision, self.keys(state.revision));
-        Ok(match read {
+        let reply = match read {
             Read::Range(range) => {
                 let at = state.readable(range.revision.unwrap_or(revision))?;
                 Reply::Range(keys::range(self.keys(at), range, revision))
@@ -558,14 +571,17 @@ impl Model {
             // A node may end a page anywhere, so `Model::allows_log_page` judges it.
             Read::Log { .. } => Reply::Done { revision },
             Read::Auth(query) => Reply::Auth(state.rules.describe(query)?),
-            Read::Hash { revision: at } => Reply::Hash(StoreHash {
-                revision,
-                hashed_revision: state.readable(at.unwrap_or(revision))?,
-                compact_revision: state.compacted,
-                // The value depends on the store's encoding. The checker compares it across nodes.
-                hash: 0,
-            }),
-        })
+            Read::Hash { revision: at } => {
+                let compact_revision = self.intact_revision(state);
+                let hashed_revision = state.readable(at.unwrap_or(revision))?;
+                if hashed_revision < compact_revision {
+                    return Err(Error::Compacted { compact_revision });
+                }
+                // The hash depends on the store's encoding. The checker compares it across nodes.
+                Reply::Hash(StoreHash { revision, hashed_revision, compact_revision, hash: 0 })
+            }
+        };
+        self.check_not_erased(state, &reply).map(|()| reply)
     }
 }
 

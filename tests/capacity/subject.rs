@@ -31,7 +31,7 @@ pub(crate) const WRITE_KINDS: usize = 14;
 fn kind(write: &Write) -> usize {
     match write {
         Write::Txn(_) => 0,
-        Write::Compact { .. } | Write::Purge => 1,
+        Write::Compact { .. } | Write::Purge | Write::PurgeKeys(_) => 1,
         Write::Grant { .. } => 2,
         Write::KeepAlive { .. } | Write::KeepAliveBatch(_) => 3,
         Write::Revoke { .. } => 4,

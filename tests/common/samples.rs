@@ -432,9 +432,9 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
         PeerBody::Clock(ClockMessage::Answer(7, UnixTime(1 << 50))),
     ));
     let backfill = |json| PeerBody::Backfill(serde_json::from_str(json).expect("it is valid"));
-    let request = r#"{"Request":{"after":1,"end":{"revision":9,"sub":0}}}"#;
+    let request = r#"{"Request":{"after":1,"end":{"revision":9,"sub":0},"purge":4}}"#;
     let page = r#"{"Page":{"start":{"position":{"revision":8,"sub":2},"time":5,"made_at":6},
-        "end":{"revision":9,"sub":0},"records":[1,2],"checksum":3}}"#;
+        "end":{"revision":9,"sub":0},"purge":4,"records":[1,2],"checksum":3}}"#;
     bodies.push(("backfill request".to_owned(), backfill(request)));
     bodies.push(("backfill page".to_owned(), backfill(page)));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
@@ -658,6 +658,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("revoke", write(Write::Revoke { id: LEASE }, None)),
         ("set limits", write(Write::SetLimits { memory: 4096, disk: 8192 }, None)),
         ("purge", write(Write::Purge, None)),
+        ("purge keys", write(Write::PurgeKeys(KeyRange::Prefix("a".into())), None)),
         ("set quota", write(Write::SetQuota { bytes: Some(8192) }, None)),
         ("tick", write(Write::Tick, None)),
         (

@@ -52,7 +52,7 @@ def check(run):
     as_root("backup", run.dir / "single.backup")
     run.spawn("archiver", cli, "--cluster", cluster, "--certs-dir", certs, "backup", "--follow", f"file://{run.dir}/archive")
     own = run.dir / "prometheus-certs"
-    output(cli, "certs", "client", certs, "prometheus", "--out", own)
+    output(cli, "certs", "client", certs, "prometheus", "--monitor", "--out", own)
     context = ssl.create_default_context(cafile=own / "ca.crt")
     context.load_cert_chain(own / "client.prometheus.crt", own / "client.prometheus.key")
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}),

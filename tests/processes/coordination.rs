@@ -26,6 +26,24 @@ fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
     output.stdout
 }
 
+#[test]
+fn command_and_its_children_end_when_the_holder_is_killed_or_frozen() {
+    let cluster = Cluster::start_with_size(1, 0);
+    for signal in [Signal::KILL, Signal::STOP] {
+        // One child ignores SIGTERM, and one leaves the process group. All keep the output open.
+        let script = "(trap '' TERM; exec sleep 600) & setsid sleep 600 & echo started; wait";
+        let holder = spawn(&cluster.list(), &["lock", "job", "--ttl=2", "--", "sh", "-c", script]);
+        holder.lines.wait_for("the command", |line| line == "started");
+        let output = std::fs::read_link(format!("/proc/{}/fd/1", holder.pid().as_raw_pid()));
+        let output = output.unwrap();
+        holder.signal(signal);
+        let count = "ls -l /proc/*/fd/1 2>/dev/null | grep -cF -- \"$0\"";
+        let pipe = output.to_str().unwrap();
+        let next = cluster.cli(["--timeout", "50", "lock", "job", "--", "sh", "-c", count, pipe]);
+        assert_eq!(next.stdout.trim(), if signal == Signal::STOP { "1" } else { "0" });
+    }
+}
+
 /// Runs `raft-cli txn` with `input` on standard input.
 pub(crate) fn txn(cluster: &Cluster, input: &str) -> CommandOutput {
     let mut command = cli_command();

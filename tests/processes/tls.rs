@@ -1,5 +1,6 @@
 //! TLS for clients, mutual TLS between peers, and the certificate files.
 
+mod credentials;
 mod ports;
 
 use crate::files::contents;

@@ -156,6 +156,56 @@ fn resynced_node_gets_nothing_that_was_purged() {
 }
 
 #[test]
+fn purged_key_leaves_all_files_while_its_record_and_the_undo_of_others_stay() {
+    let mut cluster = Cluster::start();
+    // Nothing in these repeats, so compression leaves them as they are.
+    let small = "Zq8xT1vR5mK9pW3s";
+    let large = String::from_iter((1..40_u64).map(|n| format!("{:x}", n.pow(9) ^ 0x9e37_79b9)));
+    let has_secret = |cluster: &Cluster, id| {
+        let files = crate::files::contents(&cluster.data_dir(id)).into_values().flatten();
+        let texts = Vec::from_iter(files.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()));
+        texts.iter().any(|text| text.contains(small) || text.contains(&large[100..112]))
+    };
+    for line in [&format!("set key {small}"), &format!("set key {large}"), "set other kept"] {
+        ok(&cluster, line);
+    }
+    ok(&cluster, "delete other");
+    compact_into_journal(&cluster);
+    ok(&cluster, "set key public");
+    cluster.terminate(3);
+    assert!(has_secret(&cluster, 3));
+    let purged = cluster.cli(["--timeout", "50", "purge", "key", "--yes"]);
+    assert!(purged.code == 1 && purged.stderr.contains("node 3"), "{purged:?}");
+    cluster.start_node(3);
+    cluster.diagnostics(3).wait_for("the purge", |line| line.contains("is complete on this node"));
+    restart(&mut cluster);
+
+    let history = ok(&cluster, "history key");
+    let values = history.lines().map(|line| line.rsplit('\t').next().unwrap());
+    assert!(values.eq(["(purged)", "(purged)", "public"]), "{history}");
+    assert_eq!(cluster.cli(["revert", "key", "--revision", "2", "--yes"]).code, 4);
+    ok(&cluster, "undo 5 --yes");
+    assert_eq!(ok(&cluster, "get other --raw"), "kept");
+    for id in 1..=3 {
+        cluster.terminate(id);
+        assert!(!has_secret(&cluster, id), "node {id}");
+    }
+}
+
+#[test]
+fn only_a_user_who_may_write_a_key_reads_its_compacted_values() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    enable(&mut cluster);
+    for line in ["set db old", "set db new", "compact", "role grant own read db"] {
+        ok(&cluster, line);
+    }
+    let history = || ok(&cluster, &format!("history db --user ann:{PASSWORD}"));
+    assert!(history().contains("new") && !history().contains("old"));
+    ok(&cluster, "role grant own readwrite db");
+    assert!(history().contains("old"));
+}
+
+#[test]
 fn older_copy_of_the_directory_ignores_the_journal_of_the_lost_future() {
     let mut cluster = Cluster::start_with_size(1, 0);
     let directory = cluster.data_dir(1);

@@ -206,6 +206,7 @@ fn change(write: &Write) -> String {
             }
         }
         Write::Purge => "purge".to_owned(),
+        Write::PurgeKeys(_) => "purge keys".to_owned(),
         Write::Compact { revision } => format!("compact to revision {revision}"),
         Write::Grant { id, ttl } => format!("grant lease {} for {ttl} s", id.map_or(0, |id| id.0)),
         Write::KeepAlive { id } => format!("renew lease {}", id.0),

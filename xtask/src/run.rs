@@ -16,7 +16,7 @@ pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     command.args(arguments);
     // These variables would override the per-target flags in .cargo/config.toml.
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
-    // `cargo run` sets these for xtask. The build script of ring watches them, so passing them on
+    // `cargo run` sets these for xtask. The build script of AWS-LC watches them, so passing them on
     // would rebuild the node whenever xtask and plain cargo take turns.
     for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
         if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {

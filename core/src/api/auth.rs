@@ -4,6 +4,7 @@ use crate::api::range::KeyRange;
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::text;
+use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -14,6 +15,9 @@ pub const ROOT: &str = "root";
 
 /// The longest name of a user or role, and the longest password hash, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
+
+/// The cluster version that has added [`Caller::Certificate`], and the purge of single keys.
+pub const ACCESS_VERSION: u32 = 5;
 
 /// The name of a user or role.
 pub type Name = Arc<str>;
@@ -34,8 +38,8 @@ pub enum Caller {
         /// The user's name.
         name: Name,
         /// The user's [password revision](crate::store::auth::User::password_revision) at the
-        /// log-in, or `None` for a client certificate. The caller is refused once that has changed,
-        /// even while authentication is off.
+        /// log-in. The caller is refused once that has changed, even while authentication is off.
+        /// `None` for a client certificate whose age does not count.
         password_revision: Option<u64>,
     },
     /// A client that was admitted only so that it can log in, and has not. It may do nothing, even
@@ -44,12 +48,33 @@ pub enum Caller {
         /// Whether it has presented an invalid token.
         has_token: bool,
     },
+    /// A client whose certificate names this user.
+    Certificate {
+        /// The user's name.
+        name: Name,
+        /// When the certificate was issued. It is not valid if a user of that name has been deleted
+        /// since.
+        issued_at: UnixTime,
+    },
 }
 
 impl Caller {
     /// The user's name, if the caller is a user.
     pub fn name(&self) -> Option<&Name> {
-        if let Self::User { name, .. } = self { Some(name) } else { None }
+        match self {
+            Self::User { name, .. } | Self::Certificate { name, .. } => Some(name),
+            _ => None,
+        }
+    }
+
+    /// The caller as the members of a cluster at this `version` can all decode it.
+    pub(crate) fn at_version(self, version: u32) -> Self {
+        match self {
+            Self::Certificate { name, .. } if version < ACCESS_VERSION => {
+                Self::User { name, password_revision: None }
+            }
+            caller => caller,
+        }
     }
 
     pub(crate) fn is_anonymous(&self) -> bool {
@@ -64,7 +89,7 @@ impl fmt::Display for Caller {
                 write!(f, "an anonymous client")
             }
             Self::Node => write!(f, "a node"),
-            Self::User { name, .. } => write!(f, "user {name:?}"),
+            Self::User { name, .. } | Self::Certificate { name, .. } => write!(f, "user {name:?}"),
         }
     }
 }
@@ -266,6 +291,8 @@ pub enum AuthQuery {
     Roles,
     /// This role's permissions. Users may ask about their own roles.
     Role(Name),
+    /// The permissions of all the caller's roles. An administrator has one for all keys.
+    OwnPermissions,
 }
 
 /// The answer to an [`AuthQuery`].

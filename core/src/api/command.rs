@@ -1,7 +1,7 @@
 //! The store's reads and writes, their results, and their encoding in the log.
 
 use crate::api::alarm::Alarm;
-use crate::api::auth::{AuthChange, AuthQuery, Caller};
+use crate::api::auth::{ACCESS_VERSION, AuthChange, AuthQuery, Caller};
 use crate::api::backups::BackupRecord;
 use crate::api::changes::ChangeQuery;
 use crate::api::lease::{LeaseBatch, OwnedLeases, OwnerFilter, TTL_MAX};
@@ -104,6 +104,9 @@ pub enum Write {
     /// history and the log. That takes a while; see
     /// [`is_purging`](crate::request::ValueStatus::is_purging).
     Purge,
+    /// Erases all values of these keys but the current ones, and has every node remove their bytes
+    /// from its files. The history keeps the changes as [purged](Item::is_purged) items.
+    PurgeKeys(KeyRange),
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -216,7 +219,8 @@ pub enum Outcome {
 /// A page of a key's versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyHistory {
-    /// The versions, newest first. A delete has no value, and version 0.
+    /// The versions, newest first. A delete has no value, and version 0. See also
+    /// [`Item::is_purged`].
     pub items: Vec<Item>,
     /// The time and the author of each of the `items`.
     #[serde(default)]
@@ -291,6 +295,7 @@ impl Write {
         match self {
             Self::Raise(alarm) | Self::Disarm(alarm) if !alarm.stops_writes() => 4,
             Self::Txn(txn) if txn.compares_absence() => UNDO_VERSION,
+            Self::PurgeKeys(_) => ACCESS_VERSION,
             Self::Txn(_)
             | Self::Compact { .. }
             | Self::Grant { .. }
@@ -316,7 +321,7 @@ impl Write {
         match self {
             Self::Txn(_) => "txn",
             Self::Compact { .. } => "compact",
-            Self::Purge => "purge",
+            Self::Purge | Self::PurgeKeys(_) => "purge",
             Self::Grant { .. } => "grant",
             Self::KeepAlive { .. } | Self::KeepAliveBatch(_) => "renew",
             Self::Revoke { .. } | Self::RevokeOwned(_) => "revoke",
@@ -337,6 +342,7 @@ impl Write {
         match self {
             Self::Txn(txn) => txn.size(),
             Self::Auth(change) => change.size(),
+            Self::PurgeKeys(keys) => keys.size(),
             Self::RevokeOwned(OwnedLeases { owner: Some(name), .. }) => name.len(),
             Self::KeepAliveBatch(batch) => size_of_val(batch.ids()),
             _ => 0,
@@ -373,6 +379,7 @@ impl Write {
         match self {
             Self::Txn(txn) => txn.validate(),
             Self::Auth(change) => change.validate(),
+            Self::PurgeKeys(keys) => check_keys(keys),
             Self::Grant { ttl, .. } if *ttl > TTL_MAX => {
                 invalid("the time to live is too long; use at most 9000000000 seconds")
             }

@@ -126,7 +126,8 @@ pub struct Item {
     /// The key.
     #[serde(with = "text")]
     pub key: Bytes,
-    /// The value, or `None` in a keys-only read and in the event of a delete.
+    /// The value, or `None` in a keys-only read, in the event of a delete, and if it is
+    /// [purged](Item::is_purged).
     #[serde(with = "text::option")]
     pub value: Option<Bytes>,
     /// The revision that created the key. Deleting and recreating the key resets it.
@@ -151,6 +152,17 @@ impl Item {
     pub(crate) fn key_copy_bytes(key: &[u8]) -> usize {
         let is_medium = (SHORT_BYTES_MAX + 1..=PACKED_BYTES_MAX).contains(&key.len());
         if is_medium { key.len() } else { 0 }
+    }
+
+    /// Whether this item of a change or of a key's history stands for a delete.
+    pub fn is_delete(&self) -> bool {
+        self.value.is_none() && self.version == 0
+    }
+
+    /// Whether such an item stands for a put whose value a
+    /// [purge](crate::api::Write::PurgeKeys) has erased.
+    pub fn is_purged(&self) -> bool {
+        self.value.is_none() && self.version > 0
     }
 
     /// The approximate size in bytes, in memory or encoded.

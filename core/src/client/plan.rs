@@ -87,6 +87,8 @@ pub enum Skip {
     OwnerSkipped,
     /// Its old value and its condition together exceed the limit on a request.
     TooLarge,
+    /// Its old value has been purged.
+    Purged,
     /// It has or had a lease, so a running program probably owns it.
     Leased,
     /// Its lease has ended. Without the lease, the key would never expire.
@@ -211,7 +213,9 @@ impl Step {
 
 /// Whether two versions agree in all that a plan can put back.
 fn is_same(one: &Option<Item>, other: &Option<Item>) -> bool {
-    let [one, other] = [one, other].map(|it| it.as_ref().map(|item| (&item.value, item.lease)));
+    // Nothing tells whether two purged values were equal.
+    let content = |item: &Item| (item.lease, item.is_purged().then_some(item.mod_revision));
+    let [one, other] = [one, other].map(|it| it.as_ref().map(|item| (&item.value, content(item))));
     one == other
 }
 
@@ -265,6 +269,7 @@ impl fmt::Display for Skip {
             Self::AddressTaken => "its address or its port is in use",
             Self::OwnerSkipped => "its owner is skipped",
             Self::TooLarge => "its value is too large",
+            Self::Purged => "its old value has been purged",
             Self::Leased => "it has or had a lease",
             Self::LeaseEnded => "its lease has ended",
             Self::Lock => "it belongs to a lock or an election",

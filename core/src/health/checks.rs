@@ -442,7 +442,7 @@ fn certificates(state: &ClusterState) -> Finding {
             first = first.max(Some((Reverse(left), found)));
         }
     }
-    let summary = first.map(|(_, found)| format!("{found}, and no other sooner"));
+    let summary = first.map(|(_, found)| format!("{found}, and no node's sooner"));
     worst(problems, summary.as_deref().unwrap_or("no node uses TLS"))
 }
 

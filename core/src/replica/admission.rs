@@ -43,6 +43,9 @@ pub(super) fn check(
         Request::Read { consistency: Consistency::Local, .. } if !state.has_complete_state() => {
             Err(Error::Incomplete)
         }
+        Request::Read { consistency: Consistency::Local, .. } => {
+            tracker.check_permissions_age(state, caller)
+        }
         // Catching up can take long, so redirect the read to the leader.
         Request::Read { consistency: Consistency::Linearizable, .. } if is_blocked => redirect(),
         // The same goes for a result that this node would have to derive from its store.

@@ -77,7 +77,9 @@ impl Replica {
 impl Replica {
     /// Applies the node's settings to a store that it has created or loaded.
     pub(super) fn start_undo(&mut self) {
-        self.state.store.keep_undo(self.storage.undo.settings().map(|undo| undo.retention));
+        let settings = self.storage.undo.settings();
+        self.state.store.keep_undo(settings.map(|undo| undo.retention));
+        self.state.store.plan_undo_size(settings.and_then(|undo| undo.bytes_max));
         self.on_undo_removed(Removal::Gap);
         self.restrict_undo();
     }

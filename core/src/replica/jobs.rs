@@ -248,11 +248,16 @@ impl Query {
                 if matches!(read, Read::Leases) && store.auth().require_root(caller).is_err() {
                     budget.spend(store.lease_count())?;
                 }
-                store.authorize_read(caller, read).map_err(Error::from)?;
-                store.read_when_idle(idle, read, limits, budget)
+                store.read_as(caller, idle, read, limits, budget)
             }
             Self::TxnResult(txn, outcome, receipt) => {
-                let mut result = store.txn_result(txn, *outcome, budget)?;
+                let mut result = match store.txn_result(txn, *outcome, budget) {
+                    // The transaction has taken effect, but its result needs an erased value.
+                    Err(ReadError::Failed(Error::Compacted { .. })) => {
+                        return Err(outcome.omitted().into());
+                    }
+                    result => result?,
+                };
                 result.receipt = Some(*receipt);
                 Ok(Reply::Txn(result))
             }

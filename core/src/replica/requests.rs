@@ -57,13 +57,15 @@ impl Replica {
             request => request,
         };
         let Self { state, tracker, versions, .. } = self;
+        let caller = caller.at_version(state.cluster_version());
         if let Err(error) = admission::check(state, tracker, versions, origin, &caller, &request) {
             return self.respond(origin, Err(error));
         }
         match request {
             Request::Status => self.respond(origin, Ok(Reply::Status(Box::new(self.status())))),
             Request::LogExcerpt { first } => {
-                let excerpt = excerpt::read(&self.state, &caller, first);
+                let shows_keys = self.tracker.check_permissions_age(&self.state, &caller).is_ok();
+                let excerpt = excerpt::read(&self.state, shows_keys.then_some(&caller), first);
                 self.respond(origin, Ok(Reply::LogExcerpt(Box::new(excerpt))));
             }
             Request::Read { read, consistency: Consistency::Local } if read.is_point_read() => {
@@ -299,8 +301,11 @@ impl Replica {
         let can_serve = self.state.has_complete_state()
             && !self.tracker.cannot_identify(&self.state, &caller)
             && self.availability() != Availability::Unavailable;
-        let available =
-            if can_serve { Ok(()) } else { Err(self.tracker.unavailable_error(&self.state)) };
+        let available = if can_serve {
+            self.tracker.check_permissions_age(&self.state, &caller)
+        } else {
+            Err(self.tracker.unavailable_error(&self.state))
+        };
         let limits = &self.state.config.limits;
         let out = &mut self.effects.watch;
         self.watchers.on_request(

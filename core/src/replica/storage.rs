@@ -356,7 +356,8 @@ impl Storage {
         let is_exceeded = |(bytes_max, _): &(u64, Removal)| self.undo.bytes() > *bytes_max;
         // This runs after every input, so it measures the keys only if that can matter.
         Some(self.space.undo_bytes_max(state, limit, 0)).filter(is_exceeded)?;
-        let shrunk_bytes = self.undo.peak_bytes().saturating_sub(self.stored_bytes(state));
+        let peak_bytes = Some(self.undo.peak_bytes()).filter(|bytes| self.space.can_hold(*bytes));
+        let shrunk_bytes = peak_bytes.unwrap_or(0).saturating_sub(self.stored_bytes(state));
         Some(self.space.undo_bytes_max(state, limit, shrunk_bytes)).filter(is_exceeded)
     }
 

@@ -9,6 +9,7 @@ mod fixture;
 mod journal;
 mod jump;
 mod leases;
+mod purge;
 mod slow_disks;
 mod undo;
 mod value_files;

@@ -16,6 +16,7 @@ impl Store {
             Write::Txn(_)
             | Write::Compact { .. }
             | Write::Purge
+            | Write::PurgeKeys(_)
             | Write::Revoke { .. }
             | Write::RevokeOwned(_) => *kind == AlarmKind::Corrupt || write.can_put(),
             Write::Grant { .. } => true,

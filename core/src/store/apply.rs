@@ -1,6 +1,8 @@
 //! Applies committed commands: checks the permission and the session, and executes the write.
 
-use crate::api::{Caller, Command, Failure, Outcome, Session, Settings, TTL_MIN, Write};
+use crate::api::{
+    ACCESS_VERSION, Caller, Command, Failure, Outcome, Session, Settings, TTL_MIN, Write,
+};
 use crate::error::Error;
 use crate::id::{Index, LeaseId, Revision};
 use crate::store::budget::{ReadError, WorkBudget, key_work};
@@ -137,6 +139,7 @@ impl Store {
             }
             Write::KeepAliveBatch(batch) => budget.spend(batch.ids().len()),
             Write::RenewAll => budget.spend(self.lease_count()),
+            Write::PurgeKeys(_) => budget.spend(self.scan_work()),
             _ => Ok(()),
         }
     }
@@ -204,11 +207,17 @@ impl Store {
             Write::RenewAll => self.leases.renew_all(),
             Write::Compact { revision } => self.mvcc.compact(*revision)?,
             Write::Purge => self.purge(index),
+            Write::PurgeKeys(keys) => self.purge_keys(index, keys),
             Write::Configure(settings) => {
                 let cluster_version = settings.cluster_version.max(self.settings.cluster_version);
                 self.settings = Settings { cluster_version, ..*settings };
             }
-            Write::Auth(change) => self.auth.apply(change).map_err(Failure::Auth)?,
+            Write::Auth(change) => {
+                self.auth.apply(change).map_err(Failure::Auth)?;
+                if self.settings.cluster_version >= ACCESS_VERSION {
+                    self.auth.update_cutoffs(change, self.stamps.proposed_at);
+                }
+            }
             Write::SetLimits { memory, disk } => {
                 self.capacity = Some(Capacity { memory_bytes: *memory, disk_bytes: *disk });
             }

@@ -6,10 +6,15 @@
 //! driver's job: the core trusts the caller that it is given.
 
 mod access;
+mod cutoffs;
 pub mod migration;
 mod role;
 
-use crate::api::{AuthChange, AuthInfo, AuthQuery, Name, Permission, ROOT, Secret};
+pub(crate) use cutoffs::Cutoffs;
+
+use crate::api::{
+    Access, AuthChange, AuthInfo, AuthQuery, FIRST_KEY, KeyRange, Name, Permission, ROOT, Secret,
+};
 use crate::error::AuthError;
 use crate::store::auth::role::{Role, canonical};
 use serde::{Deserialize, Serialize};
@@ -45,6 +50,9 @@ pub struct Auth {
     pub(super) bcrypt_cost: Option<u32>,
     users: Arc<BTreeMap<Name, User>>,
     roles: Arc<BTreeMap<Name, Arc<Role>>>,
+    /// A snapshot has these in a part of their own.
+    #[serde(skip)]
+    pub(super) cutoffs: Cutoffs,
 }
 
 impl Auth {
@@ -229,6 +237,10 @@ impl Auth {
             AuthQuery::Role(name) => {
                 let role = self.roles.get(name).ok_or(AuthError::RoleNotFound)?;
                 AuthInfo::Permissions(role.permissions().to_vec())
+            }
+            AuthQuery::OwnPermissions => {
+                let keys = KeyRange::From(FIRST_KEY.to_vec().into());
+                AuthInfo::Permissions(vec![Permission { access: Access::ReadWrite, keys }])
             }
         })
     }

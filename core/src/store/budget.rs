@@ -282,14 +282,33 @@ impl WorkBudget {
         }
     }
 
-    /// The item of `version` for the result, which [`WorkBudget::keeps`] must have measured.
+    /// Like [`WorkBudget::item`], but an erased version gives a [purged](Item::is_purged) item.
+    pub(super) fn past_item(
+        &mut self,
+        values: &Values,
+        version: Version<'_>,
+    ) -> Result<Item, ReadError> {
+        match version.erased_at() {
+            Some(_) => Ok(version.item_with(None)),
+            None => self.item(values, version),
+        }
+    }
+
+    /// The item of `version` for the result, which [`WorkBudget::keeps`] must have measured. Fails
+    /// as compacted if its value is erased.
     #[inline]
     pub(super) fn item(
         &mut self,
         values: &Values,
         version: Version<'_>,
     ) -> Result<Item, ReadError> {
-        let Some(value) = &version.value else { return Ok(version.item_with(None)) };
+        let value = match &version.value {
+            None => return Ok(version.item_with(None)),
+            &Some(Value::Erased { at: compact_revision, .. }) => {
+                return Err(Failure::Compacted { compact_revision }.into());
+            }
+            Some(value) => value,
+        };
         let handle = match values.peek(value) {
             Ok(bytes) => return Ok(version.item_with(Some(bytes.clone()))),
             Err(handle) => handle,

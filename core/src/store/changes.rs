@@ -114,9 +114,23 @@ impl Store {
         query: &ChangeQuery,
         budget: &mut WorkBudget,
     ) -> Result<ChangePage, ReadError> {
-        let mut undo = Reader::new(self, &Limits::default());
-        (undo.boundary, undo.oldest) = (pinned, (pinned, self.time_of(pinned)));
-        self.read_changes(&mut undo, query, &Limits::default(), budget)
+        self.read_changes(
+            &mut Reader::without_files(self, pinned),
+            query,
+            &Limits::default(),
+            budget,
+        )
+    }
+
+    /// Like [`Store::changes`], without the undo history.
+    pub(crate) fn uncompacted_changes(
+        &self,
+        query: &ChangeQuery,
+        limits: &Limits,
+        budget: &mut WorkBudget,
+    ) -> Result<ChangePage, ReadError> {
+        let reader = &mut Reader::without_files(self, self.compact_revision());
+        self.read_changes(reader, query, limits, budget)
     }
 
     fn read_changes(
@@ -138,15 +152,18 @@ impl Store {
         let mut bytes = 0;
         let mut add = |new: Version<'_>, previous: Option<Version<'_>>, budget: &mut WorkBudget| {
             let previous = previous.filter(|old| query.previous && old.is_live());
-            let size = new.item_size() + previous.map_or(0, Version::item_size) + new.stamp.size();
+            let item_size =
+                |it: Version<'_>| it.item_size() - it.erased_at().map_or(0, |_| it.value_bytes());
+            let size = item_size(new) + previous.map_or(0, item_size) + new.stamp.size();
             (count, bytes) = (count + 1, bytes + size);
             let fits =
                 count == 1 || (count <= limits.list_keys_max && bytes <= limits.list_bytes_max);
             if fits && budget.keeps(size) {
                 let values = &self.values;
                 let stamp = new.stamp.clone();
-                let previous = previous.map(|old| budget.item(values, old)).transpose()?;
-                changes.push(StampedChange { item: budget.item(values, new)?, previous, stamp });
+                let previous = previous.map(|old| budget.past_item(values, old)).transpose()?;
+                let item = budget.past_item(values, new)?;
+                changes.push(StampedChange { item, previous, stamp });
             }
             Ok(fits)
         };

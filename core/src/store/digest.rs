@@ -45,6 +45,7 @@ impl Digest {
             Write::Auth(_)
                 | Write::Compact { .. }
                 | Write::Purge
+                | Write::PurgeKeys(_)
                 | Write::Raise(_)
                 | Write::Disarm(_)
                 | Write::RecordBackup(_)

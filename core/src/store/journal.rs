@@ -31,6 +31,7 @@
 //! | `tables` | The leases, sessions, claims and users, as differences between checkpoints |
 //! | `files` | The files of a store, and which of them are still needed |
 //! | `checkpoint` | Writes a checkpoint's files |
+//! | `erase` | Rewrites them without the values of purged keys |
 //! | `manifest`, `load` | Lists them in a snapshot; reads them at a restart |
 //! | [`undo`] | How far back the undo history reaches |
 //! | `read`, `cursor` | Reads compacted changes; finds their files and blocks |
@@ -39,6 +40,7 @@
 mod backfill;
 mod checkpoint;
 mod cursor;
+mod erase;
 mod files;
 mod format;
 mod load;

@@ -349,6 +349,15 @@ impl Mvcc {
         Ok(())
     }
 
+    /// Replaces versions in the history, including garbage, with others of the same sizes.
+    /// `replace` must leave the current ones alone.
+    pub(super) fn replace_versions(
+        &mut self,
+        replace: impl FnMut(Version<'_>) -> Option<VersionData>,
+    ) {
+        self.history.replace_versions(replace);
+    }
+
     /// Advances to the later `revision` without any change, and compacts there.
     pub(crate) fn skip_to(&mut self, revision: Revision) {
         (self.next, self.compacted) = (Position::after(revision), revision);

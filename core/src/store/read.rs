@@ -83,14 +83,36 @@ impl Store {
         limits: &Limits,
         budget: &mut WorkBudget,
     ) -> Result<KeyHistory, ReadError> {
-        let mut undo = Reader::new(self, limits);
+        self.read_versions(Reader::new(self, limits), key, before, limits, budget)
+    }
+
+    /// Like [`Store::history`], without the undo history.
+    pub(crate) fn uncompacted_history(
+        &self,
+        key: &[u8],
+        before: Option<Revision>,
+        limits: &Limits,
+        budget: &mut WorkBudget,
+    ) -> Result<KeyHistory, ReadError> {
+        let reader = Reader::without_files(self, self.compact_revision());
+        self.read_versions(reader, key, before, limits, budget)
+    }
+
+    fn read_versions(
+        &self,
+        mut undo: Reader<'_>,
+        key: &[u8],
+        before: Option<Revision>,
+        limits: &Limits,
+        budget: &mut WorkBudget,
+    ) -> Result<KeyHistory, ReadError> {
         let oldest = undo.oldest.0;
         let boundary = undo.boundary;
         budget.spend_bytes(key.len())?;
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
         let mut stamps = Vec::new();
         let mut add = |version: Version<'_>, budget: &mut WorkBudget| {
-            let fits = page.push(&self.values, version, false, budget);
+            let fits = page.push(&self.values, version, version.erased_at().is_some(), budget);
             stamps.resize(page.items.len(), version.stamp.clone());
             fits
         };
@@ -150,14 +172,19 @@ impl Store {
         })
     }
 
-    /// Hashes the keys as of the compacted revision, then the changes up to `revision`.
+    /// Hashes the keys as of the [intact revision](Store::intact_revision), then the changes up to
+    /// `revision`.
     pub(crate) fn checksum(
         &self,
         revision: Revision,
         budget: &mut WorkBudget,
     ) -> Result<StoreHash, ReadError> {
         self.mvcc.check_readable(revision)?;
-        let compact_revision = self.compact_revision();
+        budget.spend(self.mvcc.history().len())?;
+        let compact_revision = self.intact_revision();
+        if revision < compact_revision {
+            return Err(Error::Compacted { compact_revision }.into());
+        }
         let mut hash = 0;
         let mut buffer = Vec::new();
         let mut add = |version: Version<'_>, budget: &mut WorkBudget| {

@@ -112,12 +112,13 @@ impl Store {
         self.auth.withhold_token_key();
     }
 
-    /// Every version and delete that a read or a watch can still see, in the order of writing.
+    /// Every version and delete that a read or a watch can see from the
+    /// [intact revision](Store::intact_revision) on, in the order of writing.
     ///
     /// Sorts the versions from before the compacted revision, which takes 32 bytes for each. A
     /// version whose value is in a corrupt file gives an error.
     pub fn versions(&self) -> impl Iterator<Item = Result<Item, CorruptFile>> {
-        let compacted = self.compact_revision();
+        let compacted = self.intact_revision();
         let history = self.mvcc.history();
         let base = || {
             let later = history.iter_from(Position::after(compacted));

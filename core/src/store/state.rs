@@ -8,7 +8,7 @@ use crate::binary;
 use crate::checksum::crc32;
 use crate::files::Directory;
 use crate::id::{ClaimId, ClientId, Incarnation, Index, LeaseId, Revision};
-use crate::store::auth::Auth;
+use crate::store::auth::{Auth, Cutoffs};
 use crate::store::jump::Jump;
 use crate::store::jump::REVISION_MAX;
 use crate::store::lease::{Lease, LeaseClock, Leases};
@@ -81,6 +81,8 @@ pub(crate) enum Part {
     Purge(Purge),
     /// The revision jump of a restored cluster. It precedes the provenance.
     Jump(Jump),
+    /// The deleted users, if there are any. It follows the provenance.
+    Cutoffs(Cutoffs),
 }
 
 /// The store's times, [`Store::backups`] and [`Store::ancestor`].
@@ -175,6 +177,7 @@ pub(crate) enum Cursor {
     Purge,
     Jump,
     Provenance,
+    Cutoffs,
     Alarm(Alarm),
     Key(Key),
     Change(Position),
@@ -235,6 +238,10 @@ impl Store {
         };
         let provenance = (*cursor < Cursor::Provenance && provenance != Provenance::default())
             .then_some((Cursor::Provenance, Some(Part::Provenance(provenance))));
+
+        let has_cutoffs = *cursor < Cursor::Cutoffs && self.auth.cutoffs != Cutoffs::default();
+        let cutoffs =
+            has_cutoffs.then(|| (Cursor::Cutoffs, Some(Part::Cutoffs(self.auth.cutoffs.clone()))));
 
         let passed = self.alarms().take_while(|alarm| Cursor::Alarm(*alarm) <= *cursor).count();
         let alarms = self
@@ -298,7 +305,7 @@ impl Store {
             .by_key()
             .iter_after(last_claim)
             .map(|(key, id)| (Cursor::Claim(key.clone()), Some(Part::Claim(key.clone(), *id))));
-        let data = limits.chain(provenance).chain(alarms).chain(keys).chain(changes);
+        let data = limits.chain(provenance).chain(cutoffs).chain(alarms).chain(keys).chain(changes);
         data.chain(leases).chain(sessions).chain(auth).chain(claims)
     }
 
@@ -450,6 +457,7 @@ impl Builder {
             Part::Purge(_) => Cursor::Purge,
             Part::Jump(_) => Cursor::Jump,
             Part::Provenance(_) => Cursor::Provenance,
+            Part::Cutoffs(_) => Cursor::Cutoffs,
             Part::Alarm(alarm) => Cursor::Alarm(*alarm),
             Part::Key(version) => Cursor::Key(version.key.clone()),
             Part::Change { new, .. } => Cursor::Change(new.data.position),
@@ -481,6 +489,10 @@ impl Builder {
                 (self.store.backups, self.store.ancestor) = (backups, ancestor);
                 provenance != Provenance::default()
             }
+            Part::Cutoffs(cutoffs) => {
+                self.store.auth.cutoffs = cutoffs;
+                self.store.auth.cutoffs != Cutoffs::default()
+            }
             Part::Alarm(alarm) => self.store.raise(alarm).is_ok(),
             Part::Key(version) => self.push_base(version),
             Part::Change { new, time, base } => {
@@ -506,7 +518,7 @@ impl Builder {
                 key.map(|key| self.store.claims.insert(key, id)).is_some()
             }
             Part::Auth(auth) => {
-                self.store.auth = auth;
+                self.store.auth.restore_users(auth);
                 self.store.auth != Auth::default()
             }
         }

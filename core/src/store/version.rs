@@ -86,6 +86,12 @@ impl VersionData {
         self.value.as_ref()?.handle()
     }
 
+    /// The revision of the purge that has erased its value, if one has.
+    #[inline]
+    pub(crate) fn erased_at(&self) -> Option<Revision> {
+        if let Some(Value::Erased { at, .. }) = self.value { Some(at) } else { None }
+    }
+
     /// Replaces its handle with the bytes, so that it can be encoded for other nodes. Blocks if
     /// they are cold.
     pub(crate) fn inline_value(

@@ -204,6 +204,7 @@ impl Watchers {
             is_lagging: next < self.cursor,
             search: Search::default(),
             compacted_at_start: store.compact_revision(),
+            erased_at: None,
             batch: Vec::new(),
         };
         let stream = self.streams.entry(ticket).or_default();

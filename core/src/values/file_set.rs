@@ -6,6 +6,7 @@ use crate::id::{Index, Revision};
 use crate::values::file::{CorruptFile, ValueFile, ValueFileEntry, ValueReader};
 use crate::values::value::{Handle, Reference, ValueId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Files that together have every needed value below a certain number. Cloning takes constant time,
@@ -198,6 +199,16 @@ impl FileSet {
             if let Some(index) = self.index_of(handle) {
                 let usage = &mut Arc::make_mut(&mut self.files)[index].usage;
                 usage.on_death(handle.length.into(), revision);
+            }
+        }
+    }
+
+    /// See [`Values::condemn`](super::Values::condemn).
+    pub(super) fn condemn(&mut self, erased: impl Iterator<Item = Handle>) {
+        let indexes = BTreeSet::from_iter(erased.filter_map(|handle| self.index_of(handle)));
+        for (index, file) in Arc::make_mut(&mut self.files).iter_mut().enumerate() {
+            if indexes.contains(&index) || file.usage.has_death_until(self.horizon) {
+                file.usage.condemn();
             }
         }
     }

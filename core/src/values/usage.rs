@@ -63,6 +63,15 @@ impl Usage {
         }
     }
 
+    /// Makes the file count as one with a death before every purge, so that it is rewritten.
+    pub(super) fn condemn(&mut self) {
+        self.first_death = Some(Revision(0));
+    }
+
+    pub(super) fn is_condemned(&self) -> bool {
+        self.has_death_until(Revision(0))
+    }
+
     /// Whether any value is needed once the horizon has reached `horizon`.
     pub(super) fn is_needed_at(&self, horizon: Revision) -> bool {
         self.current_bytes > 0 || self.last_death > horizon

@@ -48,6 +48,12 @@ pub(crate) enum Value {
         checksum: u32,
     },
     Stored(Handle),
+    /// What a purge at revision `at` has left of an old value. It keeps counting with its length,
+    /// so that the purge changes none of the store's sizes.
+    Erased {
+        length: u32,
+        at: Revision,
+    },
 }
 
 impl Value {
@@ -55,12 +61,14 @@ impl Value {
         match self {
             Self::Inline { bytes, .. } => bytes.len(),
             Self::Stored(handle) => handle.len(),
+            Self::Erased { length, .. } => *length as usize,
         }
     }
 
     pub(crate) fn checksum(&self) -> u32 {
         match *self {
             Self::Inline { checksum, .. } | Self::Stored(Handle { checksum, .. }) => checksum,
+            Self::Erased { .. } => 0,
         }
     }
 
@@ -92,7 +100,7 @@ impl Hash for Value {
 /// The encoding of a version's value. Without a handle, it equals that of an `Option<Bytes>`. Only
 /// a node's own journal has handles; everything else gets the bytes in their place.
 pub(crate) mod encoding {
-    use super::{Bytes, Handle, Value};
+    use super::{Bytes, Handle, Revision, Value};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     /// Variant order is part of the snapshot format. A snapshot has a checksum of its own, so it
@@ -102,6 +110,7 @@ pub(crate) mod encoding {
         Tombstone,
         Inline(B),
         Stored(Handle),
+        Erased(u32, Revision),
     }
 
     pub(crate) fn serialize<S: Serializer>(
@@ -112,6 +121,7 @@ pub(crate) mod encoding {
             None => Encoded::Tombstone,
             Some(Value::Inline { bytes, .. }) => Encoded::Inline(bytes),
             Some(Value::Stored(handle)) => Encoded::Stored(*handle),
+            Some(Value::Erased { length, at }) => Encoded::Erased(*length, *at),
         };
         encoded.serialize(to)
     }
@@ -123,6 +133,7 @@ pub(crate) mod encoding {
             Encoded::Tombstone => None,
             Encoded::Inline(bytes) => Some(bytes.into()),
             Encoded::Stored(handle) => Some(Value::Stored(handle)),
+            Encoded::Erased(length, at) => Some(Value::Erased { length, at }),
         })
     }
 }

@@ -1,5 +1,8 @@
 //! Keeps a node's reports readable for the clients and peers of an older release.
 
+use crate::api::Item;
+use crate::error::Error;
+use crate::id::Revision;
 use crate::raft::{Event, NotReady};
 use crate::request::{Reply, Status};
 use crate::telemetry::node_history::NodeEvent;
@@ -9,10 +12,17 @@ impl Frame {
     /// Removes from a node's frame what the protocol `version` of its connection cannot express.
     /// The other side would fail to decode the whole frame.
     pub fn downgrade(&mut self, version: u8) {
-        if version < 9
-            && let Some(status) = self.status_mut()
-        {
+        if version >= 9 {
+            return;
+        }
+        if let Some(status) = self.status_mut() {
             status.undo = None;
+        }
+        // The other side would take a purged item for a delete.
+        if let Self::Response { response, .. } = self
+            && let Some(revision) = response.as_ref().ok().and_then(first_purged)
+        {
+            *response = Err(Error::LostChange { revision });
         }
         if version >= 8 {
             return;
@@ -31,6 +41,23 @@ impl Frame {
             _ => {}
         }
     }
+}
+
+/// The revision of the first change in `reply` that has a purged item.
+fn first_purged(reply: &Reply) -> Option<Revision> {
+    let item = match reply {
+        Reply::History(page) => page.items.iter().find(|item| item.is_purged()),
+        Reply::Changes(page) => page.changes.iter().find_map(|change| {
+            change
+                .previous
+                .iter()
+                .chain([&change.item])
+                .any(Item::is_purged)
+                .then_some(&change.item)
+        }),
+        _ => None,
+    };
+    item.map(|item| item.mod_revision)
 }
 
 fn downgrade_status(status: &mut Status) {

@@ -25,6 +25,11 @@ pub struct Backup {
     pub snapshot: Snapshot,
     /// What an operator must know about its conversion from etcd's format. No file stores this.
     pub warnings: Vec<String>,
+    /// Those of the warnings that say that a user or a role is left out, or that root is locked
+    /// out.
+    pub losses: Vec<String>,
+    /// Whether it was made by a running node that had no quorum. Only etcd's format can say so.
+    pub may_be_stale: bool,
 }
 
 /// How a backup was made. The numbers are part of the format.
@@ -51,6 +56,8 @@ impl Backup {
             committed_revision: snapshot.store.revision(),
             snapshot,
             warnings: Vec::new(),
+            losses: Vec::new(),
+            may_be_stale: false,
         }
     }
 
@@ -83,6 +90,7 @@ impl Backup {
             roles: auth.roles.len(),
             is_auth_enabled: store.auth().is_enabled(),
             uncommitted,
+            may_be_stale: self.may_be_stale,
             warnings: self.warnings.clone(),
         }
     }
@@ -121,6 +129,8 @@ pub struct Summary {
     pub is_auth_enabled: bool,
     /// The included entries that were not known to be committed, if any.
     pub uncommitted: Option<Uncommitted>,
+    /// See [`Backup::may_be_stale`].
+    pub may_be_stale: bool,
     /// See [`Backup::warnings`].
     pub warnings: Vec<String>,
 }

@@ -9,9 +9,9 @@ pub(crate) use etcd::consistent_index;
 use crate::content::Backup;
 use crate::progress::Progress;
 use crate::scratch::Scratch;
+use aws_lc_rs::digest::{Context, SHA256};
 use raft_kv_core::id::{Incarnation, Revision};
 use raft_kv_core::values::CorruptFile;
-use ring::digest::{Context, SHA256};
 use std::cell::Cell;
 use std::fmt;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -62,6 +62,11 @@ impl Format {
         failure.get().map_or(Ok(()), Err)?;
         let (remaining_bytes, hash) = (length + CHECKSUM_BYTES as u64, Context::new(&SHA256));
         Ok(Chunks { pieces, piece: Vec::new(), offset: 0, remaining_bytes, hash, failure })
+    }
+
+    /// That [warning](Format::warning), if root could then not log in with its password.
+    pub fn loss(self, backup: &Backup) -> Option<String> {
+        self.warning(backup).filter(|_| etcd::locks_out_root(&backup.snapshot.store))
     }
 
     /// What will not work if etcd restores `backup` from a file of this format.

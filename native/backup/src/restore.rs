@@ -2,12 +2,12 @@
 
 use crate::content::Backup;
 use crate::format::Checksum;
+use aws_lc_rs::digest::{Context, SHA256};
 use raft_kv_core::announcement::{Intent, Succession};
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::raft::{Configuration, Member, SnapshotMeta};
 use raft_kv_core::store::restore::Bump;
 use raft_kv_core::wal::Snapshot;
-use ring::digest::{Context, SHA256};
 
 /// What each member of a restored cluster starts from.
 #[derive(Clone, Debug)]

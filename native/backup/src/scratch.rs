@@ -1,10 +1,12 @@
 //! Keeps the large values of a state in a temporary file, so that a command needs memory only for
 //! the keys.
 
+use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
 use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::files::{Directory, FileId, FileKind, SharedFile};
 use raft_kv_core::store::Store;
+use raft_kv_net::password::random_bytes;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -19,13 +21,14 @@ static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1 << 63);
 
 /// A temporary file for [`Values::spill`](raft_kv_core::values::Values::spill). It has no name, so
 /// only this process can read it, and its space returns when the last clone of the store is
-/// dropped, even after a crash.
+/// dropped, even after a crash. It is encrypted with a key that only this process has, so the
+/// blocks that it leaves on the disk reveal nothing.
 #[derive(Debug)]
 pub struct Scratch {
     /// Where the file may be created, the best place last.
     places: Vec<PathBuf>,
     /// The file and its length, once it is needed.
-    file: Option<(Arc<File>, u64)>,
+    file: Option<(Arc<SealedFile>, u64)>,
     failure: Option<io::Error>,
 }
 
@@ -83,7 +86,7 @@ impl Directory for Scratch {
         while self.file.is_none() {
             let place = self.places.pop().ok_or(NoSpace)?;
             match tempfile::tempfile_in(place) {
-                Ok(file) => self.file = Some((Arc::new(file), 0)),
+                Ok(file) => self.file = Some((Arc::new(SealedFile::new(file)), 0)),
                 Err(error) => self.failure = Some(error),
             }
         }
@@ -101,7 +104,7 @@ impl Directory for Scratch {
 
 /// A value file within the temporary file.
 struct Part {
-    file: Arc<File>,
+    file: Arc<SealedFile>,
     start: u64,
     length: u64,
 }
@@ -113,5 +116,67 @@ impl ReadAt for Part {
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
         self.file.read_exact_at(buffer, self.start + offset).map_err(|_| Corrupt)
+    }
+}
+
+/// A file that is encrypted with AES-CTR. No offset is written twice, and the blocks of a value
+/// file have their own checksums.
+#[derive(Debug)]
+struct SealedFile {
+    file: File,
+    key: EncryptingKey,
+}
+
+impl SealedFile {
+    const BLOCK_BYTES: u64 = 16;
+
+    fn new(file: File) -> Self {
+        let key = UnboundCipherKey::new(&AES_256, &random_bytes::<32>());
+        Self { file, key: key.and_then(EncryptingKey::ctr).expect("the key has the right length") }
+    }
+
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let mut sealed = bytes.to_vec();
+        self.apply_key_stream(&mut sealed, offset);
+        self.file.write_all_at(&sealed, offset)
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read_exact_at(buffer, offset).map(|()| self.apply_key_stream(buffer, offset))
+    }
+
+    /// Encrypts or decrypts the `bytes` that belong at `offset`.
+    fn apply_key_stream(&self, bytes: &mut [u8], offset: u64) {
+        let apply = |bytes: &mut [u8], block: u64| {
+            let counter = EncryptionContext::Iv128(u128::from(block).to_be_bytes().into());
+            self.key.less_safe_encrypt(bytes, counter).expect("this mode takes any length");
+        };
+        let (block, skipped) = (offset / Self::BLOCK_BYTES, (offset % Self::BLOCK_BYTES) as usize);
+        let mut first = [0; Self::BLOCK_BYTES as usize];
+        apply(&mut first, block);
+        let (head, rest) = bytes.split_at_mut(bytes.len().min(first.len() - skipped));
+        head.iter_mut().zip(&first[skipped..]).for_each(|(byte, key)| *byte ^= key);
+        apply(rest, block + 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_part_can_be_read_back_and_the_disk_has_none_of_it() {
+        let file = SealedFile::new(tempfile::tempfile().unwrap());
+        let text = b"a secret that spans several blocks of the cipher, and ends within one";
+        file.write_all_at(&text[..21], 0).unwrap();
+        file.write_all_at(&text[21..], 21).unwrap();
+        for (start, end) in [(0, text.len()), (3, 5), (15, 50), (32, 48)] {
+            let mut found = vec![0; end - start];
+            file.read_exact_at(&mut found, start as u64).unwrap();
+            assert_eq!(found, text[start..end]);
+        }
+        let mut stored = vec![0; text.len()];
+        file.file.read_exact_at(&mut stored, 0).unwrap();
+        assert!(stored.windows(6).all(|part| !text.windows(6).any(|plain| plain == part)));
     }
 }

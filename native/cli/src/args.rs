@@ -273,13 +273,9 @@ pub(super) enum Command {
         #[arg(value_parser = revision)]
         revision: Option<Revision>,
     },
-    /// Remove all history, and its bytes from the nodes' files
+    /// Erase a key's old values, or all history, from the nodes' files
     #[command(after_help = purge::EXAMPLES)]
-    Purge {
-        /// Do not ask first
-        #[arg(long)]
-        yes: bool,
-    },
+    Purge(purge::PurgeArgs),
     /// Save a consistent backup of the cluster, or every change as it happens
     #[command(after_help = backup::EXAMPLES)]
     Backup(backup::BackupArgs),

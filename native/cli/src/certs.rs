@@ -1,9 +1,13 @@
-//! `raft-cli certs`: creates a CA and issues certificates. It contacts no node.
+//! `raft-cli certs`: creates a CA, and issues and checks certificates. It contacts no node.
+
+mod check;
 
 use super::error::CliError;
 use super::output::{Output, print};
 use clap::{Args, Subcommand};
-use raft_kv_net::certificates::{self, CA, NODE, certificate_path, client_stem, key_path};
+use raft_kv_net::certificates::{
+    self, CA, CertificatePaths, NODE, certificate_path, client_stem, key_path,
+};
 use raft_kv_net::tls::TlsError;
 use raft_kv_net::tls::issue::{Authority, Issued, hosts_of};
 use rustls::pki_types::DnsName;
@@ -58,8 +62,18 @@ pub(super) enum Command {
         /// The user name, which becomes the certificate's common name
         #[arg(value_name = "USER", value_parser = user_name)]
         name: String,
+        /// Let it read only metrics and health, whether authentication is on or off
+        #[arg(long)]
+        monitor: bool,
         #[command(flatten)]
         options: IssueOptions,
+    },
+    /// Check that a node would accept these certificates, with the CAs of --ca-file or --certs-dir
+    #[command(after_help = check::EXAMPLES)]
+    Check {
+        /// The certificates, in PEM format
+        #[arg(value_name = "FILE", required = true)]
+        files: Vec<PathBuf>,
     },
 }
 
@@ -80,7 +94,11 @@ pub(super) struct IssueOptions {
     lifetime: Lifetime,
 }
 
-pub(super) fn run(command: Command, output: &Output) -> Result<(), CliError> {
+pub(super) fn run(
+    command: Command,
+    paths: &CertificatePaths,
+    output: &Output,
+) -> Result<(), CliError> {
     match command {
         Command::Init { dir, hosts, lifetime: Lifetime { days } } => {
             let (authority, ca) = Authority::generate()?;
@@ -106,7 +124,12 @@ pub(super) fn run(command: Command, output: &Output) -> Result<(), CliError> {
             let subject = format!("nodes at {}", hosts.join(", "));
             issue(&dir, &options, NODE, &subject, output, |ca, days| ca.node(&hosts, days))
         }
-        Command::Client { dir, name, options } => {
+        Command::Check { files } => check::run(&files, paths, output),
+        Command::Client { dir, name, monitor: true, options } => {
+            let (stem, subject) = (client_stem(&name), "metrics and health only");
+            issue(&dir, &options, &stem, subject, output, |ca, days| ca.monitor(&name, days))
+        }
+        Command::Client { dir, name, monitor: false, options } => {
             let (stem, subject) = (client_stem(&name), format!("user {name}"));
             issue(&dir, &options, &stem, &subject, output, |ca, days| ca.client(&name, days))
         }

@@ -1,8 +1,13 @@
 //! Child processes, and the signals that `raft-cli` handles or forwards to them.
 
+mod guard;
 mod terminal;
 
+pub(super) use guard::{GUARD_NAME, guard};
+
 use super::error::CliError;
+use guard::Guard;
+use raft_kv_client::Lease;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use std::ffi::{OsStr, OsString};
 use std::future::poll_fn;
@@ -10,10 +15,8 @@ use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{self, Command, ExitStatus};
 use std::task::Poll;
-use std::time::Duration;
 use terminal::Terminal;
 use tokio::signal::unix::{self, SignalKind};
-use tokio::time::timeout;
 
 /// The signals that would otherwise end `raft-cli` before it has cleaned up.
 const HANDLED: [Signal; 6] =
@@ -53,9 +56,11 @@ fn listen(signal: Signal) -> Result<unix::Signal, CliError> {
     })
 }
 
-/// A child process that can be signalled together with its descendants.
+/// A child process that runs, with its descendants, only for as long as a lease lasts.
 pub(super) struct Child {
     process: process::Child,
+    lease: Lease,
+    guard: Guard,
     /// Signalled when the process ends or is stopped.
     changes: unix::Signal,
     job_signals: Signals,
@@ -72,13 +77,23 @@ pub(super) enum Event {
 
 impl Child {
     /// Starts `command` in its own process group, and shares the controlling terminal with it.
-    pub(super) fn spawn(mut command: Command) -> Result<Self, CliError> {
+    pub(super) fn spawn(mut command: Command, lease: Lease) -> Result<Self, CliError> {
         let (changes, device) = (listen(Signal::CHILD)?, terminal::open_device());
         let job_signals = Signals::of(if device.is_some() { &terminal::SIGNALS } else { &[] })?;
         command.process_group(0);
+        // The lease counts as lost a fifth of its time early; half of that is the grace.
+        let mut guard = Guard::spawn(&mut command, lease.id(), lease.ttl() / 10).map_err(|error| {
+            let message = format!(
+                "cannot start the process that guards the command ({error}); check the process's \
+                 limits, and that the file of raft-cli still exists"
+            );
+            CliError::Other { code: "io", message, exit_code: 1 }
+        })?;
+        guard.extend(|| lease.time_left());
         let process = command.spawn().map_err(|error| cannot_run(command.get_program(), &error))?;
+        guard.on_started(Pid::from_child(&process));
         let terminal = device.map(|device| Terminal::share(device, Pid::from_child(&process)));
-        Ok(Self { process, changes, job_signals, terminal })
+        Ok(Self { process, lease, guard, changes, job_signals, terminal })
     }
 
     /// Waits for the next event. Cancel safe.
@@ -91,6 +106,7 @@ impl Child {
                 {
                     terminal.command_interrupted();
                 }
+                self.guard.on_exited();
                 return Event::Exited(exit_code(status));
             }
             if let Some(signal) = self.stopped_by()
@@ -101,6 +117,7 @@ impl Child {
             }
             tokio::select! {
                 _ = self.changes.recv() => {}
+                () = self.lease.changed() => self.guard.extend(|| self.lease.time_left()),
                 signal = self.job_signals.next() => self.forward(signal),
             }
         }
@@ -121,19 +138,20 @@ impl Child {
         }
     }
 
-    /// Sends SIGTERM, and SIGKILL to whatever is left after the process ends or `grace` passes.
-    /// A paused process does not run again.
-    pub(super) async fn stop(mut self, grace: Duration) {
-        self.signal(Signal::TERM);
-        if self.stopped_by().is_none() {
-            let _ = timeout(grace, self.wait()).await;
+    /// Has the guard send SIGTERM, and later SIGKILL, to whatever still runs. A paused process does
+    /// not run again.
+    pub(super) async fn stop(mut self) {
+        if self.stopped_by().is_some() {
+            self.signal(Signal::KILL);
         }
-        self.signal(Signal::KILL);
-        self.wait().await;
-    }
-
-    async fn wait(&mut self) {
+        while !self.guard.finish() {
+            // The group seems to exist until its leader is reaped.
+            let _ = self.process.try_wait();
+            self.changes.recv().await;
+        }
         while matches!(self.process.try_wait(), Ok(None)) {
+            // Someone may have killed the guard.
+            self.signal(Signal::KILL);
             self.changes.recv().await;
         }
     }

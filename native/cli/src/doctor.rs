@@ -35,8 +35,12 @@ pub(super) async fn run(
         return report(&Health::of_two_clusters(&clusters.join(", and ")), output);
     }
     let mut survey = survey?;
-    let health = survey.judge(timeout).await;
+    let mut health = survey.judge(timeout).await;
     survey.require_response()?;
+    if let Some(validity) = options.tls.as_ref().and_then(|tls| tls.validity()) {
+        let left = Duration::from_secs(validity.remaining_seconds().max(0).cast_unsigned());
+        health.check_own_certificate(left, validity.is_due_for_renewal());
+    }
     for Node { id, address, result } in &survey.nodes {
         if let Err(error) = result {
             output.info(&format!("Node {id} at {address} did not respond: {}", error.reason()));

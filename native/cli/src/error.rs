@@ -31,6 +31,11 @@ impl CliError {
         Self::Other { code: "newer_data", message, exit_code: super::shared::EXIT_IDENTITY }
     }
 
+    /// The refusal of a conversion without `--lossy`.
+    pub(super) fn lossy(message: String) -> Self {
+        Self::Other { code: "lossy", message, exit_code: super::shared::EXIT_IDENTITY }
+    }
+
     /// The error with the code of `failure`, but with another `message`.
     pub(super) fn reworded(failure: &ClientError, message: String) -> Self {
         Self::Other { code: failure.code(), message, exit_code: exit_code(failure) }

@@ -314,11 +314,12 @@ impl List<'_> {
             (self.left, self.last) = (self.left - 1, row.first);
         }
         let (StampedChange { mut item, previous, stamp }, values) = (change, self.values);
-        let event = event_name(&item);
+        let (event, is_purged) = (event_name(&item), item.is_purged());
+        let has_detail = !values.keys_only && !item.is_delete();
         item.value.take_if(|_| values.keys_only);
         let describe = || detail(values.of(&item), previous.as_ref().map(|it| values.of(it)));
         if let Some(rows) = &mut self.rows {
-            row.detail = (is_next && item.value.is_some()).then(describe);
+            row.detail = (is_next && has_detail).then(describe);
             rows.push(row);
             let mut complete = std::iter::from_fn(|| rows.pop());
             return complete.try_for_each(|row| print_row(&row, &self.undo, self.output));
@@ -326,13 +327,16 @@ impl List<'_> {
         if self.output.json {
             let mut object = stamp_as_json(json!(item), &stamp);
             object["event"] = json!(event);
+            if is_purged {
+                object["purged"] = json!(true);
+            }
             return self.output.json(&object);
         }
         let value = match &item.value {
             Some(value) if values.of(&item).is_plain() => format!("\t{}", escape(value)),
             Some(_) if values.reveal => format!("\t{}", values.of(&item).on_one_line()),
-            Some(_) => format!("\t{}", describe()),
-            None => String::new(),
+            _ if has_detail => format!("\t{}", describe()),
+            _ => String::new(),
         };
         let (stamp, event) = (stamp_as_text(&stamp), event.to_ascii_uppercase());
         let (revision, key) = (item.mod_revision, escape(&item.key));

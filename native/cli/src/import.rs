@@ -5,6 +5,7 @@ mod etcd;
 use super::backup::{file_error, until_interrupted};
 use super::error::CliError;
 use super::output::Output;
+use super::shared::LossArgs;
 use clap::Args;
 use etcd::{Etcd, EtcdArgs};
 use raft_kv_backup::file::{PartialBackup, Verified};
@@ -31,6 +32,8 @@ pub(super) struct ImportArgs {
     /// Keep the file even if etcd has accepted writes that it lacks
     #[arg(long)]
     discard_newer: bool,
+    #[command(flatten)]
+    losses: LossArgs,
     /// Replace FILE even if it is a backup of raft-kv or of a later revision
     #[arg(long)]
     overwrite: bool,
@@ -64,6 +67,7 @@ pub(super) async fn run(
     let (mut file, latest) = until_interrupted(download).await?;
     let (backup, checksum) = file.decode(&progress).map_err(file_error)?;
     drop(progress);
+    args.losses.check(&backup.losses).map_err(CliError::lossy)?;
     let Summary { revision, keys, leases, users, warnings, .. } = backup.summary();
     if latest > revision.0 && !args.discard_newer {
         return Err(CliError::newer_data(format!(

@@ -37,10 +37,7 @@ pub(super) async fn set_with_lease(
     };
     let lease = granted.as_ref().map(|granted| granted.id).or(put.lease).unwrap_or_default();
     let result = client.put(Put { lease: Some(lease), ..put }, condition).await;
-    if granted.is_some()
-        && let Err(ClientError::Api(Error::ConditionFailed { .. } | Error::TooLarge { .. })) =
-            result
-    {
+    if granted.is_some() && matches!(&result, Err(ClientError::Api(error)) if error.is_refusal()) {
         // The unused lease expires by itself if this fails.
         let _ = client.revoke(lease).await;
     }

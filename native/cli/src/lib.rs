@@ -38,6 +38,7 @@ mod output;
 mod output_file;
 mod past;
 mod purge;
+mod question;
 mod restore;
 mod restore_args;
 pub mod shared;
@@ -78,6 +79,9 @@ pub mod testing {
 /// Runs `raft-cli` with a command line that starts with the program name. `page` is what `raft-cli
 /// ui` serves.
 pub fn main(command_line: Vec<OsString>, page: Page) -> ExitCode {
+    if command_line.first().is_some_and(|name| name == child::GUARD_NAME) {
+        return child::guard(&command_line);
+    }
     // Usage errors must honour --json even though parsing failed.
     let json = command_line.iter().any(|argument| argument == "--json");
     let cli = match args::parse(command_line) {
@@ -181,7 +185,7 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         Command::Revert(args) => undo::revert(args, &client, output).await,
         Command::Usage(args) => usage::run(args, &client, output).await,
         Command::Compact { revision } => keys::compact(&client, revision, output).await,
-        Command::Purge { yes } => purge::run(yes, survey().await?, &client, output).await,
+        Command::Purge(args) => purge::run(args, survey().await?, &client, output).await,
         Command::Backup(args) => {
             backup::run(
                 args,
@@ -227,7 +231,7 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         Command::User(command) => auth::user(command, &client, output).await,
         Command::Role(command) => auth::role(command, &client, output).await,
         Command::Auth(command) => auth::auth(command, &client, output).await,
-        Command::Certs(command) => certs::run(command, output),
+        Command::Certs(command) => certs::run(command, &cli.connect.paths(), output),
         Command::Bench(load) => {
             bench::run(load, &cli.cluster.addresses, &options, cli.timeout, output).await
         }

@@ -19,9 +19,10 @@ Examples:
   raft-cli lock maintenance           hold the lock until Ctrl-C
 Waits for the lock, runs COMMAND, releases the lock, and exits with COMMAND's exit code. Signals are
 forwarded to COMMAND. The lock also excludes `etcdctl lock`.
-If the lock is lost, COMMAND gets SIGTERM, and SIGKILL a tenth of --ttl later, and raft-cli exits
-with 1. A paused or killed raft-cli cannot stop COMMAND, so let the protected resource check
-RAFT_FENCING_TOKEN, which is higher for each new holder.";
+If the lock is lost, or raft-cli is killed or frozen, COMMAND and its children get SIGTERM, and
+SIGKILL a tenth of --ttl later. So do the jobs that COMMAND leaves in the background. A frozen
+machine can stop nothing, so let the protected resource check RAFT_FENCING_TOKEN, which is higher
+for each new holder.";
 
 pub(super) const ELECT_EXAMPLES: &str = "\
 Examples:
@@ -150,24 +151,24 @@ async fn hold(
         };
     };
     command.env("RAFT_FENCING_TOKEN", token.to_string());
-    let mut child = Child::spawn(command)?;
+    let mut child = Child::spawn(command, lease.clone())?;
     let mut is_lost = std::pin::pin!(lock.lost());
-    loop {
+    let exit_code = loop {
         tokio::select! {
             // If both are ready, the command may have run without the lock.
             biased;
-            () = &mut is_lost => break,
+            () = &mut is_lost => break None,
             signal = signals.next() => child.forward(signal),
             event = child.next() => match event {
-                Event::Exited(code) => return Err(CliError::Exit(code)),
-                Event::Paused if lease.is_lost() => break,
+                // The guard may have noticed it first.
+                _ if lease.is_lost() => break None,
+                Event::Exited(code) => break Some(code),
                 Event::Paused => child.resume(),
             },
         }
-    }
-    // The lease counts as lost a fifth of its time early; half of that is the grace.
-    child.stop(lease.ttl() / 10).await;
-    Err(lost("and the command was stopped"))
+    };
+    child.stop().await;
+    Err(exit_code.map_or_else(|| lost("and the command was stopped"), CliError::Exit))
 }
 
 fn lost(when: &str) -> CliError {

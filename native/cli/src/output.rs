@@ -198,7 +198,7 @@ struct ItemWithEvent<'a> {
 
 /// Names the kind of change that produced `item`.
 pub(super) fn event_name(item: &Item) -> &'static str {
-    if item.value.is_some() { "put" } else { "delete" }
+    if item.is_delete() { "delete" } else { "put" }
 }
 
 /// Prints a warning to standard error, even with `--json`.

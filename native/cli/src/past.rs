@@ -215,8 +215,11 @@ impl<'a> Past<'a> {
                  a restore, add --timeline with a name from raft-kv inspect {url}"
             ),
             (_, Some(obstacle)) => format!("the nodes' archive may have more, but {obstacle}"),
-            _ => "the nodes that respond have compacted the rest, so give an archive as --from URL"
-                .to_owned(),
+            _ => {
+                "the nodes that respond no longer have the rest, or show it only to users who may \
+                  write these keys; an archive as --from URL may have it"
+                    .to_owned()
+            }
         }
     }
 

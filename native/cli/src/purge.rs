@@ -1,23 +1,42 @@
-//! `raft-cli purge`: removes all history, and waits until its bytes have left the nodes' files.
+//! `raft-cli purge`: erases the old values of some keys, or all history, and waits until
+//! their bytes have left the nodes' files.
 
 use super::error::CliError;
-use super::output::Output;
+use super::output::{Output, count_keys, escape};
+use super::question::ask;
 use super::shared::EXIT_OTHER;
 use super::survey::Survey;
+use super::values::bytes;
+use clap::Args;
 use raft_kv_client::Client;
+use raft_kv_core::api::{KeyRange, Range};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::request::{Request, Status};
 use serde_json::json;
-use std::io::{self, Write as _};
+use std::ffi::OsString;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  raft-cli delete leaked/key && raft-cli purge
-Delete or replace the secret first: current values stay. Nothing that was changed before can be
-read or undone afterwards, and watches that lag behind end as compacted. Backups and archives are
-not changed.";
+  raft-cli set db/password --stdin < new && raft-cli purge db/password
+  raft-cli delete leaked/ --prefix && raft-cli purge leaked/ --prefix
+  raft-cli purge                      remove the whole history, of all keys
+Delete or replace the secret first: current values stay. With KEY, the history still shows who
+changed it and when, and other keys can still be read and undone. Without KEY, nothing that was
+changed before can be. Backups and archives are not changed.";
+
+#[derive(Args, Debug)]
+pub(super) struct PurgeArgs {
+    /// The key whose old values to erase
+    key: Option<OsString>,
+    /// Erase those of all keys that start with KEY
+    #[arg(long, requires = "key")]
+    prefix: bool,
+    /// Do not ask first
+    #[arg(long, short)]
+    yes: bool,
+}
 
 /// The pause between two looks at the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -34,15 +53,27 @@ const UNREACHED: &str = "backups, archives, removed members, and copies of a dat
     changed, nor are earlier logs in a --wal-dir";
 
 pub(super) async fn run(
-    is_confirmed: bool,
+    PurgeArgs { key, prefix, yes }: PurgeArgs,
     mut survey: Survey,
     client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
-    if !is_confirmed {
-        confirm()?;
+    let keys = key.map(bytes).map(if prefix { KeyRange::Prefix } else { KeyRange::Key });
+    if keys.as_ref().is_some_and(|keys| keys.start().is_empty()) {
+        return Err(CliError::usage("the key is empty; to remove all history, give none"));
     }
-    let revision = client.purge().await?;
+    if !yes && !ask(&question(keys.as_ref())) {
+        let message = "not confirmed, so nothing was removed; answer y, or add --yes".to_owned();
+        return Err(CliError::Other { code: "interrupted", message, exit_code: EXIT_OTHER });
+    }
+    let (revision, kept) = match keys {
+        Some(keys) => {
+            let revision = client.purge_keys(keys.clone()).await?;
+            let current = client.range(Range { count_only: true, ..Range::new(keys) }).await?;
+            (revision, Some(current.count))
+        }
+        None => (client.purge().await?, None),
+    };
     // Unlike a status, this read is linearizable, so the index is at least that of the purge.
     let commit_index = client.log(None).await?.head.index;
     let Status { configuration, backups, .. } = client.call(Request::Status).await?;
@@ -76,22 +107,36 @@ pub(super) async fn run(
 
     let has_archive = backups.continuous.is_some();
     let archive = if has_archive {
-        "this cluster has an archive, which still holds the history, and may lack the last second \
-         before the purge; start a new one, and delete the old one. Other "
+        "this cluster has an archive, which still holds what was purged, and may lack the last \
+         second before that; start raft-cli backup --follow with a new URL, and delete the old \
+         archive once the new one has its first backup. Other "
     } else {
         ""
     };
     output.info(&format!("Note: {archive}{UNREACHED}."));
     if !unreached.is_empty() {
         let message = format!(
-            "the history is removed, but its bytes may still be in the files of {}; each finishes \
-             by itself once it runs, has caught up and has disk space; repeat the purge to confirm",
+            "the purge is committed, but the old bytes may still be in the files of {}; each \
+             finishes by itself once it runs, has caught up and has disk space; repeat the purge \
+             to confirm",
             list(&unreached)
         );
         return Err(CliError::Other { code: "incomplete", message, exit_code: EXIT_OTHER });
     }
-    let value = json!({ "compact_revision": revision, "has_archive": has_archive });
-    let text = format!("OK (history starts at revision {revision}; no node's files have more)");
+    let (value, text) = match kept {
+        Some(kept) => (
+            json!({ "revision": revision, "current_keys": kept, "has_archive": has_archive }),
+            format!(
+                "OK (no node's files have the values from before revision {revision}; kept the \
+                 current values of {})",
+                count_keys(kept)
+            ),
+        ),
+        None => (
+            json!({ "compact_revision": revision, "has_archive": has_archive }),
+            format!("OK (history starts at revision {revision}; no node's files have more)"),
+        ),
+    };
     Ok(output.line(&value, &text)?)
 }
 
@@ -105,15 +150,10 @@ fn list(nodes: &[NodeId]) -> String {
     format!("{} {ids}", if nodes.len() == 1 { "node" } else { "nodes" })
 }
 
-fn confirm() -> Result<(), CliError> {
-    let question = "This removes all history for good, so nothing can be undone. Purge? [y/N] ";
-    let (_, mut answer) = (write!(io::stderr(), "{question}"), String::new());
-    if io::stdin().read_line(&mut answer).unwrap_or(0) == 0 {
-        let _ = writeln!(io::stderr());
-    }
-    if ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
-        return Ok(());
-    }
-    let message = "not confirmed, so nothing was removed; answer y, or add --yes".to_owned();
-    Err(CliError::Other { code: "interrupted", message, exit_code: EXIT_OTHER })
+fn question(keys: Option<&KeyRange>) -> String {
+    let Some(keys) = keys else {
+        return "This removes all history for good, so nothing can be undone. Purge?".to_owned();
+    };
+    let which = if let KeyRange::Key(_) = keys { "the key" } else { "all keys that start with" };
+    format!("This erases the old values of {which} {} for good. Purge?", escape(keys.start()))
 }

@@ -8,7 +8,8 @@ use super::error::CliError;
 use super::init::{NODE_TIMEOUT, POLL_INTERVAL, contact};
 use super::output::Output;
 use super::shared::{
-    ArchiveArgs, EXIT_IDENTITY, IntentArgs, MomentArgs, RevisionArgs, describe_source,
+    ArchiveArgs, EXIT_IDENTITY, IntentArgs, LossArgs, MomentArgs, RevisionArgs, check_staleness,
+    describe_source,
 };
 use clap::Args;
 use futures_util::future::{join_all, try_join_all};
@@ -71,8 +72,10 @@ pub(super) struct RestoreArgs {
     intent: IntentArgs,
     #[command(flatten)]
     revisions: RevisionArgs,
-    /// Restore although nodes have corrupt-* files, which may have writes that the source lacks.
-    /// The files are kept. --revision and --time imply this
+    #[command(flatten)]
+    losses: LossArgs,
+    /// Restore although the source was taken without a quorum, or nodes have corrupt-* files, which
+    /// may have writes that it lacks. The files are kept. --revision and --time imply the latter
     #[arg(long)]
     discard_newer: bool,
     /// Turn authentication off in the new cluster. Users and roles are kept
@@ -164,6 +167,8 @@ pub(super) async fn run(
     let (mut backup, checksum, floor) = read(&args, &progress).await?;
     progress.erase();
     output.info(&describe_source(&backup));
+    args.losses.check(&backup.losses).map_err(CliError::lossy)?;
+    check_staleness(&backup, args.discard_newer || args.dry_run).map_err(CliError::newer_data)?;
     if args.disable_auth {
         backup.snapshot.store.disable_auth();
     }

@@ -1,10 +1,12 @@
 //! The flags that `raft-cli restore` and `raft-kv restore` have in common.
 
+use crate::question::ask;
 use raft_kv_backup::Backup;
 use raft_kv_core::announcement::Intent;
 use raft_kv_core::id::{Incarnation, Revision};
 use raft_kv_core::raft::Member;
 use raft_kv_core::store::restore::Bump;
+use std::io::{self, IsTerminal as _};
 
 /// The flags that say what a restore means for the cluster that the data came from.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -108,4 +110,48 @@ impl RevisionArgs {
         })?;
         Ok((!new.awaits_first_revision()).then(|| new.revision()))
     }
+}
+
+/// The flag of all commands that convert from or to etcd's format.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct LossArgs {
+    /// Convert from or to etcd's format even if that leaves out users or roles, or locks out root
+    #[arg(long)]
+    lossy: bool,
+}
+
+impl LossArgs {
+    /// Checks that the flag allows the `losses` of a conversion.
+    ///
+    /// # Errors
+    /// The message that lists them.
+    pub fn check<'a>(self, losses: impl IntoIterator<Item = &'a String>) -> Result<(), String> {
+        let losses = Vec::from_iter(losses.into_iter().map(String::as_str));
+        if self.lossy || losses.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "nothing was written, because the conversion would lose access; correct that, or add \
+             --lossy: {}",
+            losses.join("; also, ")
+        ))
+    }
+}
+
+/// Asks at a terminal whether to go on, if `backup` was taken without a quorum.
+///
+/// # Errors
+/// The message if the operator has not agreed, and no flag `discards_newer` writes.
+pub fn check_staleness(backup: &Backup, discards_newer: bool) -> Result<(), String> {
+    let question = "This snapshot was taken without a quorum, and may lack acknowledged writes. \
+                    Restore it?";
+    if !backup.may_be_stale || discards_newer || (io::stdin().is_terminal() && ask(question)) {
+        return Ok(());
+    }
+    Err(format!(
+        "the snapshot was taken without a quorum, and may lack acknowledged writes after revision \
+         {}, so nothing was changed; compare the snapshots of all surviving members with raft-kv \
+         inspect, and restore the latest with --discard-newer",
+        backup.snapshot.store.revision()
+    ))
 }

@@ -6,10 +6,11 @@ use raft_kv_core::api::Moment;
 use raft_kv_core::id::{ClusterId, Revision};
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::{format_time, parse_time, wall_time};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use crate::restore_args::{IntentArgs, RevisionArgs};
+pub use crate::restore_args::{IntentArgs, LossArgs, RevisionArgs, check_staleness};
 
 /// Exit code for errors without a more specific code.
 pub const EXIT_OTHER: u8 = 1;
@@ -96,8 +97,7 @@ impl ArchiveArgs {
     pub fn open(&self, url: &str) -> Result<Archive, BackupError> {
         let archive = Archive::open(url, Keys::for_reading(self.identity.as_deref())?)?;
         Ok(archive.retrying(|error| {
-            use std::io::Write as _;
-            let _ = writeln!(std::io::stderr(), "warning: retrying for 5 minutes: {error}");
+            let _ = writeln!(io::stderr(), "warning: retrying for 5 minutes: {error}");
         }))
     }
 }

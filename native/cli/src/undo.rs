@@ -7,6 +7,7 @@ use super::error::CliError;
 use super::history::{FilterArgs, StateArgs, advise_narrowing, key_as_json, last_change};
 use super::output::{Output, count_keys, escape, warn};
 use super::past::{Past, SourceArgs, respond};
+use super::question::ask;
 use super::shared::{EXIT_IDENTITY, EXIT_OTHER};
 use clap::Args;
 use execution::Execution;
@@ -340,6 +341,7 @@ impl<'a> Run<'a> {
                 Skip::AddressTaken => "whose address is in use",
                 Skip::OwnerSkipped => "whose owner is skipped",
                 Skip::TooLarge => "too large for a conditional write",
+                Skip::Purged => "whose old value has been purged",
                 Skip::Leased => "with a lease",
                 Skip::LeaseEnded => "whose lease has ended",
                 Skip::Lock => "of locks or elections",
@@ -394,6 +396,7 @@ fn advice(outcome: &Outcome) -> Vec<String> {
             "create the skipped Services anew, or put them back as they were with \
              --conflicting-services",
         ),
+        (has_skipped(Skip::Purged), "set the purged keys anew"),
         (has_skipped(Skip::Leased), "add --leased if the keys with a lease should go back too"),
         (
             has_skipped(Skip::LeaseEnded) || has_skipped(Skip::Lock),
@@ -421,14 +424,8 @@ fn line(step: &Step) -> String {
 }
 
 fn confirm() -> Result<(), CliError> {
-    let _ = write!(io::stderr(), "Write this? [y/N] ");
-    let mut answer = String::new();
-    let has_answer = io::stdin().read_line(&mut answer).is_ok_and(|length| length > 0);
-    if ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
+    if ask("Write this?") {
         return Ok(());
-    }
-    if !has_answer {
-        let _ = writeln!(io::stderr());
     }
     let message = "not confirmed, so nothing was written; answer y, or add --yes".to_owned();
     Err(CliError::Other { code: "interrupted", message, exit_code: EXIT_OTHER })

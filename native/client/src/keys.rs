@@ -163,4 +163,13 @@ impl Client {
     pub async fn purge(&self) -> Result<Revision, ClientError> {
         self.call(Write::Purge).await
     }
+
+    /// Erases all values of `keys` but the current ones, and has every node remove their bytes from
+    /// its files. Returns the store's revision. A node's status says when it has finished.
+    ///
+    /// # Errors
+    /// The caller is not an administrator.
+    pub async fn purge_keys(&self, keys: KeyRange) -> Result<Revision, ClientError> {
+        self.call(Write::PurgeKeys(keys)).await
+    }
 }

@@ -150,6 +150,18 @@ impl Lease {
         self.timer.borrow().is_lost(self.clock.now())
     }
 
+    /// How long it takes until [`Lease::is_lost`], unless a renewal succeeds first.
+    pub fn time_left(&self) -> Duration {
+        self.timer.borrow().lost_at() - self.clock.now()
+    }
+
+    /// Waits until the next renewal has succeeded or failed. Cancel safe.
+    pub async fn changed(&mut self) {
+        if self.timer.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Waits until [`Lease::is_lost`]. Cancel safe.
     pub async fn lost(&self) {
         while !self.is_lost() {

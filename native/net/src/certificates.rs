@@ -132,7 +132,11 @@ impl CertificatePaths {
         Ok(PemFiles { ca, own })
     }
 
-    fn read_ca(&self) -> Result<Option<Pem>, TlsError> {
+    /// Reads the trusted CAs, if any are named.
+    ///
+    /// # Errors
+    /// As for [`read`].
+    pub fn read_ca(&self) -> Result<Option<Pem>, TlsError> {
         let path = self.ca.clone().or_else(|| Some(certificate_path(self.dir.as_ref()?, CA)));
         path.as_deref().map(read).transpose()
     }

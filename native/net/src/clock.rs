@@ -47,7 +47,7 @@ impl Clock {
 
 /// The wall clock. It can jump, so Raft, leases and timeouts must not use it.
 pub fn wall_time() -> UnixTime {
-    UnixTime(clock_gettime(ClockId::Realtime).try_into().map_or(0, micros))
+    UnixTime(UNIX_EPOCH.elapsed().map_or(0, micros))
 }
 
 /// Formats a time as in RFC 3339, in UTC and with milliseconds, which is how precise the times of
@@ -81,7 +81,8 @@ pub fn cpu_time() -> Duration {
     clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
-fn since_boot() -> Duration {
+/// The reading of that monotonic clock, which all processes of the machine share.
+pub fn since_boot() -> Duration {
     clock_gettime(CLOCK).try_into().expect("the time since boot is never negative")
 }
 

@@ -5,6 +5,7 @@
 //! certificates. This module takes PEM text and reads no files.
 
 mod certificate;
+mod check;
 mod connector;
 mod error;
 #[cfg(feature = "grpc")]
@@ -15,8 +16,11 @@ mod node;
 mod pem;
 mod policy;
 mod stream;
+mod tenure;
+mod trust;
 
 pub use certificate::{RemoteCertificate, Validity};
+pub use check::{Uses, check};
 pub use connector::Connector;
 pub use error::{TlsError, explain, explain_accept};
 pub use node::{Audience, Expiry, NodeTls, TrustWatch};

@@ -2,12 +2,14 @@
 //! `set-aside` and [`restore`](super::restore).
 
 use super::archive;
+use super::restore::refusal;
 use super::restore::{self, Restore};
 use crate::error::ExitError;
 use clap::{Args, Subcommand};
 use raft_kv_backup::archive::is_archive;
 use raft_kv_backup::file::{self, PartialBackup, Verified};
 use raft_kv_backup::{Format, Progress, Size, Source, Summary};
+use raft_kv_cli::shared::LossArgs;
 use raft_kv_cli::shared::{ArchiveArgs, MomentArgs};
 use raft_kv_server::data_dir;
 use serde_json::{Value, json};
@@ -102,6 +104,8 @@ pub(crate) struct Export {
     /// The format to write
     #[arg(long, value_enum, default_value_t = FormatArg::RaftKv)]
     format: FormatArg,
+    #[command(flatten)]
+    losses: LossArgs,
     #[command(flatten)]
     check: HashCheck,
     /// Print the result as JSON
@@ -210,6 +214,7 @@ fn export(arguments: &Export, progress: &Progress) -> Result<Report, ExitError> 
     } else {
         data_dir::read(source, false, progress).map(|(node, backup)| (Some(node), backup))?
     };
+    arguments.losses.check(backup.losses.iter().chain(&format.loss(&backup))).map_err(refusal)?;
     let mut summary = backup.summary();
     summary.warnings.extend(format.warning(&backup));
     let (verified, target) = if is_piped {

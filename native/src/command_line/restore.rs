@@ -10,7 +10,8 @@ use crate::error::ExitError;
 use clap::Args;
 use raft_kv_backup::{Backup, Progress, Summary, file};
 use raft_kv_cli::shared::{
-    ArchiveArgs, EXIT_IDENTITY, IntentArgs, MomentArgs, RevisionArgs, describe_source, time_and_age,
+    ArchiveArgs, EXIT_IDENTITY, IntentArgs, LossArgs, MomentArgs, RevisionArgs, check_staleness,
+    describe_source, time_and_age,
 };
 use raft_kv_core::announcement::{Intent, Succession};
 use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
@@ -52,8 +53,11 @@ pub(crate) struct Restore {
     target: TargetArgs,
     #[command(flatten)]
     intent: IntentArgs,
-    /// With --replace: go on even if the directory has writes that the source lacks. --revision,
-    /// --time and, for another cluster's data, --other-cluster imply this
+    #[command(flatten)]
+    losses: LossArgs,
+    /// Go on even if the source was taken without a quorum or, with --replace, if the directory has
+    /// writes that it lacks. --revision, --time and, for another cluster's data, --other-cluster
+    /// imply the latter
     #[arg(long)]
     discard_newer: bool,
     /// With --replace: accept the data of another cluster than the one in the directory
@@ -100,6 +104,8 @@ impl Restore {
             progress.erase();
             let _ = writeln!(io::stderr(), "{}", describe_source(&backup));
         }
+        self.losses.check(&backup.losses).map_err(refusal)?;
+        check_staleness(&backup, self.discard_newer).map_err(refusal)?;
         let Summary { revision: backup_revision, keys, leases, mut warnings, .. } =
             backup.summary();
         let (members, base) = target.members(&backup)?;
@@ -270,6 +276,6 @@ fn start_command(target: &Target) -> String {
     }
 }
 
-fn refusal(message: String) -> ExitError {
+pub(super) fn refusal(message: String) -> ExitError {
     ExitError { exit: EXIT_IDENTITY, message }
 }

@@ -14,6 +14,7 @@ use raft_kv_core::api::{
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::id::{Index, NodeId, Ticket};
 use raft_kv_core::store::Store;
+use raft_kv_core::time::UnixTime;
 use std::collections::BTreeMap;
 
 /// Whether `error` rejects the caller, as opposed to a change of users or roles.
@@ -35,7 +36,7 @@ pub(super) fn property_of(found: Option<&Error>, expected: Option<&Error>) -> Pr
 pub(super) fn check_restored(node: NodeId, applied: Index, store: &Store, model: &Model) -> Check {
     let state = model.state(applied);
     for name in state.rules.users() {
-        let caller = Caller::User { name: name.clone(), password_revision: None };
+        let caller = Caller::Certificate { name: name.clone(), issued_at: UnixTime(0) };
         for key in model.keys(state.revision).values().map(|item| &item.key) {
             let keys = KeyRange::Key(key.clone());
             let found = store.auth().require_read(&caller, &keys);

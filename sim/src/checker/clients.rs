@@ -157,7 +157,7 @@ impl Clients {
             }
             Report::Delivered(id, changes) => {
                 let cursor = self.watches.get_mut(&id).expect("a node has confirmed the watch");
-                return cursor.pass(&changes, false, model, state.revision).map_err(|fault| {
+                return cursor.pass(&changes, false, model, state).map_err(|fault| {
                     let facts = format!("a client's watch {fault}: it delivers {changes:?}");
                     CheckFailure { property: Property::Watch, facts }
                 });

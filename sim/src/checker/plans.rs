@@ -124,6 +124,17 @@ impl Plans {
         let keys = changes.map(|it| &it.item.key).chain(self.steps.iter().map(|it| &it.key));
         for key in BTreeSet::from_iter(keys) {
             let found = Vec::from_iter(self.steps.iter().filter(|step| step.key == *key));
+            // A plan cannot compare purged values. It must only not take them for anything else.
+            let state = model.state(model.last());
+            let mut past =
+                (self.since.0..=now.0).filter_map(|it| model.keys(Revision(it)).get(key));
+            if past.any(|item| model.erased_at(state, item).is_some()) {
+                let writes = |it: &&Step| it.skip.is_none() && it.old.iter().any(Item::is_purged);
+                ensure(!found.iter().any(writes), Property::Undo, || {
+                    format!("the plan for {selection:?} puts back a purged value: {found:?}")
+                })?;
+                continue;
+            }
             let is_right = |last, at| match (expect(selection, key, last, at, model), &found[..]) {
                 (None, []) => true,
                 (Some((old, is_conflict)), [step]) => {
@@ -166,7 +177,7 @@ impl Plans {
             Some(Skip::Conflict) => is_conflict,
             Some(Skip::TooLarge) => bytes as u64 > limits.bytes_max,
             Some(Skip::LeaseEnded) => self.has_lost_lease(step, model),
-            Some(Skip::Changed | Skip::AddressTaken | Skip::OwnerSkipped) => false,
+            Some(Skip::Changed | Skip::AddressTaken | Skip::OwnerSkipped | Skip::Purged) => false,
         }
     }
 

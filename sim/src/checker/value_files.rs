@@ -3,6 +3,7 @@
 
 use crate::checker::{Check, CheckFailure, Checker, Property, ensure};
 use crate::disk::Checkpoint;
+use crate::model::State;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::ValueLimits;
@@ -49,8 +50,8 @@ impl Checker {
         let purge = store.files().purged();
         if purge > Index(0) {
             sometimes.hit(Point::HistoryPurged);
-            let purged_at = self.reference.model.state(purge).revision;
-            let allowed_bytes = self.value_bytes_since(purged_at, store.revision(), limits);
+            let purged = self.reference.model.state(purge);
+            let allowed_bytes = self.unpurged_value_bytes(purged, store.revision(), limits);
             ensure(stored_bytes <= allowed_bytes, Property::ValueFiles, || {
                 format!(
                     "the checkpoint {last} of node {node} completes the purge of entry {purge}, \
@@ -73,12 +74,13 @@ impl Checker {
         })
     }
 
-    /// The total length of the large values that were current at revision `first`, or were written
-    /// after it and up to revision `last`.
-    fn value_bytes_since(&self, first: Revision, last: Revision, limits: ValueLimits) -> u64 {
-        let model = &self.reference.model;
+    /// The total length of the large values up to revision `last` that no purge has removed in
+    /// `state`.
+    fn unpurged_value_bytes(&self, state: &State, last: Revision, limits: ValueLimits) -> u64 {
+        let (model, first) = (&self.reference.model, state.purged);
         let changes = (first.next().0..=last.0).flat_map(|number| model.changes(Revision(number)));
         let items = model.keys(first).values().chain(changes.map(|change| &change.item));
+        let items = items.filter(|item| model.erased_at(state, item).is_none());
         let lengths = items.map(|item| item.value.as_ref().map_or(0, |value: &Bytes| value.len()));
         lengths.filter(|length| *length > limits.inline_bytes_max).sum::<usize>() as u64
     }

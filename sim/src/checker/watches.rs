@@ -40,6 +40,8 @@ pub(super) struct Cursor {
     /// to the one at its creation, which lies between these, lack their previous item.
     compacted_before: Revision,
     pub(super) compacted: Revision,
+    /// The state when the watch was requested.
+    requested_in: State,
 }
 
 impl Watches {
@@ -138,6 +140,7 @@ impl Stream {
                     next: (first, 0),
                     compacted_before: before.compacted,
                     compacted: state.compacted,
+                    requested_in: before,
                 };
                 self.running.insert(*id, cursor);
                 self.unfinished.take_if(|it| it == id);
@@ -153,7 +156,12 @@ impl Stream {
             }
             WatchEvent::Changes { id, changes, partial } => {
                 let cursor = self.running.get_mut(id).ok_or(unknown)?;
-                cursor.pass(changes, *partial, model, state.revision)?;
+                cursor.pass(changes, *partial, model, state)?;
+                let shown = changes.iter().flat_map(|it| it.previous.iter().chain([&it.item]));
+                let requested_in = &cursor.requested_in;
+                let is_new =
+                    shown.into_iter().all(|it| model.erased_at(requested_in, it).is_none());
+                require(is_new, "delivers a value that was purged before it started")?;
                 // Some clients of etcd resume after the revision in the header.
                 let complete = if *partial { revision.prev() } else { *revision };
                 let is_resumable = cursor.due(model, complete).is_none()
@@ -186,13 +194,19 @@ impl Stream {
                 }
             }
             WatchEvent::Compacted { id, compact_revision } => {
-                let Cursor { watch, next: (next, _), compacted_before, compacted } =
+                let Cursor { watch, next: (next, _), compacted_before, compacted, .. } =
                     self.running.remove(id).ok_or(unknown)?;
+                let due = (next.0..=state.revision.0).flat_map(|it| model.changes(Revision(it)));
+                let mut due = due.map(|it| &it.item).filter(|it| contains(&watch.keys, &it.key));
+                let is_erased = due.any(|it| model.erased_at(state, it) == Some(*compact_revision));
                 // The previous items of a revision belong to the revision before it.
                 let oldest =
                     if watch.previous && next > compacted_before { next.prev() } else { next };
                 let is_gone = oldest < *compact_revision && *compact_revision <= state.compacted;
-                require(is_gone, "ends as compacted although its history is retained")?;
+                require(
+                    is_gone || is_erased,
+                    "ends as compacted although its history is retained",
+                )?;
                 sometimes.hit_if(next < compacted, Point::WatchStartedTooEarly);
                 sometimes.hit_if(next >= compacted, Point::WatchOvertakenByCompaction);
             }
@@ -206,7 +220,8 @@ impl Cursor {
     /// The start of a watch that a node has confirmed at `revision`.
     pub(super) fn new(watch: Watch, revision: Revision) -> Self {
         let next = (watch.from_revision.unwrap_or(revision.next()), 0);
-        Self { watch, next, compacted_before: Revision(0), compacted: Revision(0) }
+        let (compacted_before, compacted, requested_in) = Default::default();
+        Self { watch, next, compacted_before, compacted, requested_in }
     }
 
     /// The next change that the watch must deliver, up to revision `last`, and its position.
@@ -227,19 +242,22 @@ impl Cursor {
         })
     }
 
-    /// Moves past the changes of one response, from a node at revision `last`.
+    /// Moves past the changes of one response, from a node in this `state`.
     pub(super) fn pass(
         &mut self,
         changes: &[Arc<KeyChange>],
         is_partial: bool,
         model: &Model,
-        last: Revision,
+        state: &State,
     ) -> Result<(), String> {
+        let last = state.revision;
         for change in changes {
             let ((revision, number), due) =
                 self.due(model, last).ok_or("delivers a change that is not due")?;
             let previous = due.previous.as_ref().filter(|_| self.watch.previous);
-            let may_lack_previous = revision <= self.compacted && change.previous.is_none();
+            let is_erased = previous.is_some_and(|it| model.erased_at(state, it).is_some());
+            let may_lack_previous =
+                (revision <= self.compacted || is_erased) && change.previous.is_none();
             if change.item != due.item
                 || (change.previous.as_ref() != previous && !may_lack_previous)
             {

@@ -7,7 +7,7 @@ use crate::options::{Resource, StorageEvent, StorageOptions};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::undo::Shortage;
-use raft_kv_core::api::{Caller, Command, Op, Write};
+use raft_kv_core::api::{Caller, Command, KeyRange, Op, Write};
 use raft_kv_core::id::Index;
 use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
@@ -149,6 +149,11 @@ impl Sim {
         }
         match event {
             StorageEvent::Purge => self.call_directly(id, Caller::Node, Write::Purge.into()),
+            StorageEvent::PurgeKeys => {
+                let prefix = self.storage_random.pick(&["", "a", "a/", "b", "c", "k"]);
+                let write = Write::PurgeKeys(KeyRange::Prefix(prefix.into()));
+                self.call_directly(id, Caller::Node, write.into())
+            }
             StorageEvent::Corruption => {
                 self.corrupt_value_file(index);
                 Ok(())

@@ -5,8 +5,8 @@
 
 use crate::model::keys::{Keys, contains};
 use raft_kv_core::api::{
-    Access, AuthChange, AuthInfo, AuthQuery, Caller, KeyRange, Name, Op, OwnerFilter, Permission,
-    Read, Txn, Write,
+    ACCESS_VERSION, Access, AuthChange, AuthInfo, AuthQuery, Caller, KeyRange, Name, Op,
+    OwnerFilter, Permission, Read, Txn, Write,
 };
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::AuthError;
@@ -29,6 +29,8 @@ pub(crate) struct Rules {
     changes: u64,
     users: BTreeMap<Name, User>,
     roles: BTreeMap<Name, Vec<Permission>>,
+    /// The names for which an old certificate is not valid.
+    deleted: BTreeSet<Name>,
 }
 
 #[derive(Clone, Debug)]
@@ -90,6 +92,16 @@ impl Rules {
         self.judge(caller, &needs)
     }
 
+    /// Whether `read` is one of the past that goes on into the undo history, for `caller`.
+    pub(super) fn reaches_undo_history(&self, caller: &Caller, read: &Read) -> bool {
+        let keys = match read {
+            Read::History { key, .. } => only(key),
+            Read::Changes(query) => query.keys.clone(),
+            _ => return false,
+        };
+        self.judge(caller, &[Need::Write(keys)]).is_ok()
+    }
+
     /// Whether `caller` may see all of `keys`, as a watch does.
     pub(crate) fn may_see(&self, caller: &Caller, keys: &KeyRange) -> Verdict {
         self.judge(caller, &[Need::Read(keys.clone())])
@@ -118,6 +130,11 @@ impl Rules {
             Caller::Anonymous => return Err(AuthError::LoginRequired),
             Caller::Unverified => return Err(AuthError::InvalidToken),
             Caller::User { name, password_revision } => (name, *password_revision),
+            // The simulated ones are all older than the cluster.
+            Caller::Certificate { name, .. } if self.deleted.contains(name) => {
+                return Err(AuthError::PermissionDenied);
+            }
+            Caller::Certificate { name, .. } => (name, None),
         };
         let user = self.users.get(name);
         if token.is_some() && token != user.map(|user| user.password_revision) {
@@ -138,8 +155,8 @@ impl Rules {
         require(user.roles.contains(ROOT) || needs.iter().all(is_met), AuthError::PermissionDenied)
     }
 
-    /// The rules after `change`.
-    pub(super) fn after(&self, change: &AuthChange) -> Result<Self, AuthError> {
+    /// The rules after `change`, in a cluster at this `version`.
+    pub(super) fn after(&self, change: &AuthChange, version: u32) -> Result<Self, AuthError> {
         let mut next = Self { changes: self.changes + 1, ..self.clone() };
         let password_revision = next.revision();
         let unprotected =
@@ -164,6 +181,9 @@ impl Rules {
             AuthChange::DeleteUser { user } => {
                 unprotected(&**user == ROOT)?;
                 next.users.remove(user).ok_or(AuthError::UserNotFound)?;
+                if version >= ACCESS_VERSION && &**user != ROOT {
+                    next.deleted.insert(user.clone());
+                }
             }
             AuthChange::SetPassword { user, .. } => {
                 next.user(user)?.password_revision = password_revision;
@@ -223,6 +243,7 @@ impl Rules {
                 revision: self.revision(),
                 bcrypt_cost: None,
             },
+            AuthQuery::OwnPermissions => unreachable!("no simulated client asks for them"),
             AuthQuery::Users => AuthInfo::Names(self.users.keys().cloned().collect()),
             AuthQuery::Roles => AuthInfo::Names(self.roles.keys().cloned().collect()),
             AuthQuery::User(name) => {

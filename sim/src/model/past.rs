@@ -53,7 +53,13 @@ impl Model {
         {
             return Ok(allowed);
         }
-        if is_denied || !matches!(read, Read::History { .. } | Read::Changes(_)) {
+        if let Err(Error::Compacted { compact_revision }) = response
+            && !is_denied
+            && self.covers_erased(self.state(index), read, *compact_revision)
+        {
+            return response.clone();
+        }
+        if is_denied || !self.state(index).rules.reaches_undo_history(caller, read) {
             return without_undo;
         }
         let compacted = self.state(index).compacted;
@@ -116,7 +122,8 @@ impl Model {
         let is_out_of_sight = first_change.is_some_and(|it| before < it && it <= compact_revision)
             && found.is_some_and(|page| page.items.is_empty());
         let items = changes.chain(self.keys(oldest).get(key).filter(|_| !is_out_of_sight));
-        let mut items: Vec<Item> = items.filter(|it| it.mod_revision < before).cloned().collect();
+        let items = items.filter(|it| it.mod_revision < before);
+        let mut items = Vec::from_iter(items.map(|item| self.past_item(state, item)));
         let pause = found.and_then(|page| page.next);
         let pause = pause.filter(|it| *it < before && *it <= compact_revision.next());
         items.retain(|item| pause.is_none_or(|pause| item.mod_revision >= pause));
@@ -158,9 +165,10 @@ impl Model {
                 if is_skipped || !contains(&query.keys, &change.item.key) {
                     continue;
                 }
+                let previous = change.previous.as_ref().filter(|_| query.previous);
                 let change = StampedChange {
-                    item: change.item.clone(),
-                    previous: change.previous.clone().filter(|_| query.previous),
+                    item: self.past_item(state, &change.item),
+                    previous: previous.map(|item| self.past_item(state, item)),
                     stamp: self.stamp(revision).clone(),
                 };
                 bytes += change.size();
@@ -268,7 +276,9 @@ impl Model {
         let is_purge = |index: u64| {
             let command = self.state(Index(index)).command.as_deref();
             command.is_some_and(|(command, response)| {
-                command.write == Write::Purge && command.session.is_none() && response.is_ok()
+                matches!(command.write, Write::Purge | Write::PurgeKeys(_))
+                    && command.session.is_none()
+                    && response.is_ok()
             })
         };
         is_true(page.head)

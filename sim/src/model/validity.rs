@@ -165,6 +165,7 @@ impl<'a> Review<'a> {
             | Write::SetQuota { .. } => {
                 self.flaws.push(Flaw::LeaderOnly);
             }
+            Write::PurgeKeys(keys) => self.keys(keys),
             Write::Purge
             | Write::Compact { .. }
             | Write::KeepAlive { .. }

@@ -60,6 +60,8 @@ pub enum Resource {
 pub enum StorageEvent {
     /// An administrator purges the history.
     Purge,
+    /// An administrator purges the old values of some keys.
+    PurgeKeys,
     /// A byte of a value file or a journal file is corrupted, or the whole file is lost.
     Corruption,
     /// A backup reads all values, and reports a file that it cannot read.
@@ -104,7 +106,7 @@ impl Options {
             Focus::Membership | Focus::Coordination | Focus::Links => 200_000,
         };
         let groups: [&[StorageEvent]; 5] = [
-            &[StorageEvent::Purge],
+            &[StorageEvent::Purge, StorageEvent::PurgeKeys, StorageEvent::PurgeKeys],
             &[StorageEvent::Corruption, StorageEvent::Backup],
             &[StorageEvent::MemoryShortage],
             &[StorageEvent::DiskShortage],

@@ -11,7 +11,7 @@ use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::replica::LoginSetup;
 use raft_kv_core::store::auth::Auth;
-use raft_kv_core::time::Instant;
+use raft_kv_core::time::{Instant, UnixTime};
 
 /// Returns a caller. A token may be outdated, because `auth` is what some node has applied.
 pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {
@@ -23,6 +23,9 @@ pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {
         1..6 => ROOT.into(),
         _ => user(random),
     };
+    if random.below(6) == 0 {
+        return Caller::Certificate { name, issued_at: UnixTime(0) };
+    }
     let token = auth.user(&name).map_or(0, |user| user.password_revision);
     let choices = [None, None, None, Some(token), Some(token), Some(token), Some(1)];
     // No token is valid while authentication is off.
@@ -74,6 +77,9 @@ pub(crate) fn change(auth: &Auth, random: &mut Random) -> AuthChange {
         }
         0 => return AuthChange::GrantRole { user: name, role: ROOT.into() },
         1 => return AuthChange::SetPassword { user: name, password_hash: None },
+        2..8 if auth.user(&name).is_none() => {
+            return AuthChange::AddUser { user: name, password_hash: None };
+        }
         _ => {}
     }
     let user = if random.below(16) == 0 { ROOT.into() } else { user(random) };

@@ -295,6 +295,7 @@ impl<'a> Generator<'a> {
             // A standalone run compacts at a rate of its own, so that some have a long history.
             0 if self.is_alone && !self.one_in(8) => Write::KeepAlive { id: self.lease() },
             0 if self.one_in(12) => Write::Purge,
+            0 if self.one_in(6) => Write::PurgeKeys(self.keys()),
             0 => Write::Compact { revision: self.revision() },
             1 if self.one_in(3) => Write::Revoke { id: self.lease() },
             2..5 if self.lease.is_none() => Write::Grant {

@@ -122,7 +122,7 @@ fn get_at(members: &Members, number: u64) -> String {
 }
 
 #[test]
-fn survivor_serves_a_snapshot_and_warns_that_it_may_be_stale() {
+fn survivor_serves_a_snapshot_that_is_restored_only_on_request() {
     let mut members = three_members();
     assert_eq!(get_at(&members, 1), "value\n");
     members.cluster.kill(2);
@@ -138,8 +138,16 @@ fn survivor_serves_a_snapshot_and_warns_that_it_may_be_stale() {
     });
     let file = members.cluster.dir().join("snapshot.db");
     fs::write(&file, bytes).unwrap();
-    assert_eq!(parse(&offline(&["inspect", "--json", text(&file)]))["keys"], 1);
+    let summary = parse(&offline(&["inspect", "--json", text(&file)]));
+    assert_eq!((&summary["keys"], &summary["may_be_stale"]), (&json!(1), &json!(true)));
     members.cluster.diagnostics(1).wait_for("the warning", |line| line.contains("may be stale"));
+
+    let dir = members.cluster.dir().join("restored");
+    let restore = ["restore", text(&file), "--id=1", "--cluster=a:1", "--data-dir", text(&dir)];
+    let refused = offline(&restore);
+    assert!(refused.code == 9 && refused.stderr.contains("without a quorum"), "{refused:?}");
+    assert!(!dir.exists());
+    assert_eq!(offline(&[&restore[..], &["--discard-newer"]].concat()).code, 0);
 }
 
 #[test]

@@ -14,14 +14,14 @@ fn is_welcome(address: &str, tls: &Connector) -> bool {
 }
 
 /// A certificate without extended key usages, as cert-manager issues by default.
-fn named(ca: &Authority, name: &str, serial: u64) -> Issued {
+pub(super) fn named(ca: &Authority, name: &str, serial: u64) -> Issued {
     let mut params = foreign("localhost", &[]);
     params.distinguished_name.push(DnType::CommonName, name);
     params.serial_number = Some(serial.into());
     ca.sign(params).unwrap()
 }
 
-fn revoke(file: &Path, serial: u64) {
+pub(super) fn revoke(file: &Path, serial: u64) {
     let time = date_time_ymd(2020, 1, 1);
     let revoked = RevokedCertParams {
         serial_number: serial.into(),

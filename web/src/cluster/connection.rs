@@ -49,7 +49,7 @@ pub enum Event {
 }
 
 /// Whether the nodes accept the page as a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoginState {
     /// No node demands a log-in.
     Accepted,
@@ -57,6 +57,9 @@ pub enum LoginState {
     Required,
     /// A node rejects the token. Established connections may still work.
     Expired,
+    /// The credentials of `raft-cli ui` or the browser's certificate are refused, with this error.
+    /// No log-in at the page helps.
+    Ended(Error),
 }
 
 /// The state that all connections to one cluster share. Clones refer to the same pool.
@@ -73,7 +76,7 @@ struct PoolState {
     members: RefCell<Vec<String>>,
     login: RefCell<Option<(Name, Secret)>>,
     links: RefCell<Vec<Weak<Link>>>,
-    on_login_change: RefCell<Box<dyn Fn()>>,
+    on_login_change: RefCell<Vec<Box<dyn Fn()>>>,
 }
 
 impl Pool {
@@ -85,7 +88,7 @@ impl Pool {
             members: RefCell::default(),
             login: RefCell::default(),
             links: RefCell::default(),
-            on_login_change: RefCell::new(Box::new(|| ())),
+            on_login_change: RefCell::default(),
         }))
     }
 
@@ -120,7 +123,7 @@ impl Pool {
             socket: RefCell::default(),
             is_open: Cell::new(false),
             commit_index: Cell::default(),
-            needs_login: Cell::new(false),
+            refusal: RefCell::default(),
             generation: Cell::new(0),
             retry_delay_ms: Cell::new(RETRY_DELAY_MIN_MS),
             on_event,
@@ -144,25 +147,29 @@ impl Pool {
 
     /// Whether the nodes accept the page as a client.
     pub fn login_state(&self) -> LoginState {
-        if !self.links().iter().any(|link| link.needs_login.get()) {
-            LoginState::Accepted
-        } else if self.user().is_some() {
-            LoginState::Expired
-        } else {
-            LoginState::Required
+        match self.links().iter().find_map(|link| link.refusal.borrow().clone()) {
+            None => LoginState::Accepted,
+            Some(error) if !self.helps_to_log_in(&error) => LoginState::Ended(error),
+            Some(_) if self.user().is_some() => LoginState::Expired,
+            Some(_) => LoginState::Required,
         }
     }
 
-    /// Sets the function to call when [`Pool::login_state`] may have changed.
+    /// Whether a log-in at the page is the answer to `error`.
+    fn helps_to_log_in(&self, error: &Error) -> bool {
+        matches!(error, Error::Auth { .. }) && self.0.seed.key.is_none()
+    }
+
+    /// Adds a function to call when [`Pool::login_state`] may have changed.
     pub fn on_login_change(&self, listener: Box<dyn Fn()>) {
-        *self.0.on_login_change.borrow_mut() = listener;
+        self.0.on_login_change.borrow_mut().push(listener);
     }
 
     /// Reopens all connections with the token of a log-in.
     pub fn set_token(&self, user: Name, token: Secret) {
         self.0.login.replace(Some((user, token)));
         for link in self.links() {
-            link.set_needs_login(false);
+            link.set_refusal(None);
             link.close(None);
             link.after(0, Link::probe);
         }
@@ -243,8 +250,8 @@ struct Link {
     node: Cell<Option<NodeId>>,
     is_open: Cell<bool>,
     commit_index: Cell<Index>,
-    /// Whether the node ended the last attempt by demanding a log-in.
-    needs_login: Cell<bool>,
+    /// The error with which a node has last refused the page's credentials, or their absence.
+    refusal: RefCell<Option<Error>>,
     /// Counts the closures, to cancel the timers and probes of earlier attempts.
     generation: Cell<u64>,
     retry_delay_ms: Cell<i32>,
@@ -394,19 +401,25 @@ impl Link {
         }
         self.retry_delay_ms.set(RETRY_DELAY_MIN_MS);
         self.failures.take();
-        self.set_needs_login(false);
+        self.set_refusal(None);
         (self.on_event)(Event::Frame(frame));
     }
 
     fn on_rejected(self: &Rc<Self>, error: &Error) {
-        // `raft-cli ui` logs in again by itself.
-        if matches!(error, Error::Auth { .. }) && self.pool.0.seed.key.is_none() {
-            self.set_needs_login(true);
-            self.close(Some("a log-in is required"));
-            self.after(LOGIN_RETRY_DELAY_MS, Self::probe);
-        } else {
-            self.refused(&error.to_string());
+        let is_about_credentials = match error {
+            // `raft-cli ui` logs in again by itself.
+            Error::Auth { reason: AuthError::InvalidToken } => self.pool.0.seed.key.is_none(),
+            Error::Auth { .. } => true,
+            // During a relay, the refusal may concern only the other member.
+            Error::Denied { .. } => self.is_open.get() || self.node.get().is_none(),
+            _ => false,
+        };
+        if !is_about_credentials {
+            return self.refused(&error.to_string());
         }
+        self.close(Some("a log-in is required"));
+        self.set_refusal(Some(error.clone()));
+        self.after(LOGIN_RETRY_DELAY_MS, Self::probe);
     }
 
     fn refused(self: &Rc<Self>, reason: &str) {
@@ -429,7 +442,11 @@ impl Link {
         };
         let is_untried =
             matches!(self.mode, Mode::Member(..)) && !self.is_open.get() && !has_tried_all;
-        self.set_needs_login(false);
+        // A browser does not tell a refused certificate from an outage, so that refusal stays.
+        let refusal = self.refusal.borrow().clone();
+        if refusal.is_some_and(|error| self.pool.helps_to_log_in(&error)) {
+            self.set_refusal(None);
+        }
         self.close(reason.as_deref());
         self.address.replace_with(|current| {
             let next = addresses.iter().position(|it| it == current).map_or(0, |index| index + 1);
@@ -444,13 +461,14 @@ impl Link {
         self.generation.set(self.generation.get() + 1);
         self.socket.take();
         self.is_open.set(false);
+        self.node.set(None);
         let reason = reason.map(|reason| format!("{}: {reason}.", self.address.borrow()));
         (self.on_event)(Event::Closed { reason });
     }
 
-    fn set_needs_login(&self, needs_login: bool) {
-        if self.needs_login.replace(needs_login) != needs_login {
-            self.pool.0.on_login_change.borrow()();
+    fn set_refusal(&self, refusal: Option<Error>) {
+        if self.refusal.replace(refusal.clone()) != refusal {
+            self.pool.0.on_login_change.borrow().iter().for_each(|listener| listener());
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
 use raft_kv_core::api::{Name, Secret};
 use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::health::capitalize;
 use raft_kv_core::wire::{Credentials, Frame};
 use web_sys::{Element, Event};
 
@@ -104,17 +105,23 @@ impl Login {
         dom::set_hidden(&self.find("#account")?, user.is_none())?;
         dom::set_text(&self.find("#account bdi")?, user.as_deref().unwrap_or_default());
 
-        let reason = if !is_trusted {
+        let ended = if let LoginState::Ended(error) = &state { Some(explain(error)) } else { None };
+        let title = if ended.is_some() { "Your access has ended" } else { "Log in" };
+        dom::set_text(&self.find("#login h2")?, title);
+        let reason = if let Some(reason) = &ended {
+            reason
+        } else if !is_trusted {
             "This cluster requires a log-in. To protect your password, open the page that one of \
              its nodes serves, and log in there."
         } else if state == LoginState::Expired {
-            "Your log-in has expired or was revoked. Enter your password again."
+            "Your log-in has ended: it has expired, or your password was changed, or your user was \
+             deleted. Enter your password again, or log out."
         } else {
             "This cluster requires a log-in. You get the same permissions as in any other client. \
              If your user has a certificate and no password, open the page with raft-cli ui."
         };
         dom::set_text(&self.find("#login-reason")?, reason);
-        dom::set_hidden(&self.find("#login form")?, !is_trusted)?;
+        dom::set_hidden(&self.find("#login form")?, !is_trusted || ended.is_some())?;
         // Another user must log out first, which clears what this one could see.
         let user_field = self.find("#login-user")?;
         user_field.toggle_attribute_with_force("readonly", user.is_some())?;
@@ -122,7 +129,6 @@ impl Login {
         let (section, is_required) = (self.find("#login")?, state == LoginState::Required);
         let was_hidden = section.has_attribute("hidden");
         dom::set_hidden(&section, state == LoginState::Accepted)?;
-        dom::set_class(&section, "required", is_required)?;
         if was_hidden && is_required { dom::focus(&user_field) } else { Ok(()) }
     }
 
@@ -134,4 +140,21 @@ impl Login {
     fn find(&self, selector: &str) -> Result<Element> {
         dom::find(&self.tab, selector)
     }
+}
+
+/// What has ended, and what to do, if no log-in at the page helps against `error`.
+fn explain(error: &Error) -> String {
+    let cause = match error {
+        Error::Auth { reason: AuthError::LoginFailed } => {
+            "the password was changed, or the user was deleted".to_owned()
+        }
+        Error::Auth { reason: AuthError::PermissionDenied } => {
+            "the certificate’s user does not exist any more".to_owned()
+        }
+        Error::Denied { reason } => reason.clone(),
+        error => error.to_string(),
+    };
+    let advice = "Once you have valid credentials, start raft-cli ui again with them, or reload \
+                  this page if your browser has the certificate.";
+    format!("{}. {advice}", capitalize(&cause))
 }

@@ -119,7 +119,7 @@ impl Deletes {
             self.advance(page.until);
         }
         let items = page.changes.into_iter().map(|change| change.item);
-        self.keys.extend(items.filter(|item| item.value.is_none()).map(|item| item.key));
+        self.keys.extend(items.filter(|item| item.is_delete()).map(|item| item.key));
         Ok(())
     }
 }

@@ -66,7 +66,7 @@ impl Filter {
         let run = runs.get(runs.partition_point(|(_, last)| *last < at));
         self.user.as_deref().is_none_or(is_by)
             && run.map_or(runs.is_empty(), |(first, _)| *first <= at)
-            && (!self.deletes_only || item.value.is_none())
+            && (!self.deletes_only || item.is_delete())
             && self.accepts_key(&item.key)
     }
 

@@ -98,6 +98,7 @@ impl Selection {
         let items = || step.old.iter().chain(&step.new);
         let reasons = [
             (Skip::Lock, items().any(is_contender)),
+            (Skip::Purged, step.old.as_ref().is_some_and(Item::is_purged)),
             (Skip::Leased, !self.includes_leased && items().any(|item| item.lease.is_some())),
             (Skip::Conflict, !self.overwrites && step.is_conflict),
             (Skip::TooLarge, step.txn_bytes() > limits.bytes_max),
@@ -202,7 +203,7 @@ impl Planner {
             let mut step = self.take(&item.key, &previous);
             step.is_conflict |= !is_same(&step.new, &previous);
             step.last_change = Some((item.mod_revision, stamp));
-            step.new = item.value.is_some().then_some(item);
+            step.new = (!item.is_delete()).then_some(item);
             self.keep(step);
         }
         match page.next {

@@ -328,7 +328,7 @@ impl Batch {
             }
             (Some(Check::Deletion(key)), response) => {
                 let versions = KeyHistory::try_from(response?)?.items;
-                let deletion = versions.iter().find(|version| version.value.is_none());
+                let deletion = versions.iter().find(|version| version.is_delete());
                 return Ok(self.found_written(&key, deletion.map(|version| version.mod_revision)));
             }
             (Some(Check::Lease(id)), Err(Error::LeaseNotFound)) => {

@@ -15,10 +15,8 @@
 //! | What | May take |
 //! |---|---|
 //! | The undo history | All but a fifth of the file system, or else what deletes have freed |
-//! | The retired segments, for lagging nodes | An eighth of the log's disk, and they leave as much
-//! |
-//! | The log since the latest checkpoint | A quarter of the free space, and half of the memory
-//! limit |
+//! | The retired segments, for lagging nodes | An eighth of the log's disk, leaving as much |
+//! | The log since the latest checkpoint | A quarter of the free space; half the memory limit |
 //! | The temporary file of a transfer or a backup | All but two segments |
 //! | Dead values | Half of the files; a sixteenth of each file once the disk is short |
 
@@ -315,6 +313,12 @@ impl Space {
             Some(_) if room_bytes < size => (room_bytes, Removal::Space),
             _ => (size, Removal::Size),
         }
+    }
+
+    /// Whether keys that take about `bytes` are within what the disk can hold now. If not, another
+    /// program has taken the space, and a delete has to give it back.
+    pub(super) fn can_hold(&self, bytes: u64) -> bool {
+        bytes - bytes / SHORT_DIVISOR <= self.available_bytes
     }
 
     /// How many more bytes the node can store before its undo history, which has `undo_bytes`, has

@@ -2,10 +2,10 @@
 
 use super::admission::log_with;
 use super::*;
-use crate::api::{Access, ROOT};
+use crate::api::{Access, ROOT, Read};
 use crate::error::AuthError;
 use crate::request::EntryContent::{self, Delete, Hidden, Other, Put};
-use crate::request::LogExcerpt;
+use crate::request::{Consistency, LogExcerpt};
 
 /// The index of the first entry after [`log_with`].
 const FIRST: u64 = 8;
@@ -14,9 +14,30 @@ fn user(name: &str) -> Caller {
     Caller::User { name: name.into(), password_revision: None }
 }
 
-/// A node without a leader. Its log gives ann `access` to the prefix `a`, and then has `writes`.
+/// A node that has just lost its leader. Its log gives ann `access` to the prefix `a`, and then has
+/// `writes`.
 fn node(access: Access, writes: Vec<Write>, commit: u64) -> Replica {
-    restored(log_with(access).into_iter().chain(writes.into_iter().map(encode)).collect(), commit)
+    let log = log_with(access).into_iter().chain(writes.into_iter().map(encode));
+    let mut replica = restored(log.collect(), commit);
+    replica.tracker.assume_in_touch(replica.state.now);
+    replica
+}
+
+#[test]
+fn node_that_is_cut_off_for_a_minute_shows_keys_only_to_root() {
+    let mut replica = node(Access::Read, vec![set("a")], FIRST);
+    let shows = |replica: &mut Replica, name| {
+        let request =
+            Request::Read { read: Read::get("a".into()), consistency: Consistency::Local };
+        let (ticket, flow, caller) = (Ticket(1), Flow::default(), user(name));
+        replica.step(replica.state.now, Input::Client { ticket, flow, caller, request });
+        let is_read = replica.effects().reply.pop().unwrap().1.is_ok();
+        (is_read, contents(replica, user(name), FIRST).unwrap()[0] != Hidden)
+    };
+    assert_eq!(shows(&mut replica, "ann"), (true, true));
+    replica.step(replica.state.now + Duration::from_secs(61), Input::Wake);
+    assert_eq!(shows(&mut replica, "ann"), (false, false));
+    assert_eq!(shows(&mut replica, ROOT), (true, true));
 }
 
 fn contents(replica: &mut Replica, caller: Caller, first: u64) -> Result<Vec<EntryContent>, Error> {

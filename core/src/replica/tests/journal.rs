@@ -111,6 +111,19 @@ fn checkpoint_writes_the_same_beside_idle_keys_history_and_leases() {
 }
 
 #[test]
+fn delete_that_fits_the_size_limit_outlasts_the_changes_before_it() {
+    let mut fixture = Fixture::with_undo(0);
+    fixture.store.plan_undo_size(Some(64 << 10));
+    (0..1_000).for_each(|number| fixture.set(number % 50, number));
+    let before = fixture.store.revision().0;
+    let keys = KeyRange::Prefix(Bytes::new());
+    fixture.write(Write::Txn(Op::Delete(crate::api::Delete { keys, previous: false }).into()));
+    fixture.compact_into_journal();
+    fixture.store.shrink_undo(fixture.store.undo_bytes() / 2);
+    assert!((2..=before).contains(&fixture.oldest()), "{}", fixture.oldest());
+}
+
+#[test]
 fn checkpoint_without_a_change_writes_no_file() {
     let mut fixture = Fixture::cold(20);
     let count = fixture.files.0.len();

@@ -1,7 +1,8 @@
 //! Which permissions each request needs.
 
 use crate::api::{
-    AuthQuery, Caller, End, FIRST_KEY, KeyRange, Op, OwnerFilter, ROOT, Range, Read, Txn, Write,
+    AuthQuery, Caller, End, FIRST_KEY, KeyRange, Op, OwnerFilter, Permission, ROOT, Range, Read,
+    Txn, Write,
 };
 use crate::error::AuthError;
 use crate::id::LeaseId;
@@ -35,7 +36,7 @@ impl Auth {
     /// # Errors
     ///
     /// [`AuthError::LoginRequired`], [`AuthError::InvalidToken`], or
-    /// [`AuthError::PermissionDenied`] for a certificate that names no user.
+    /// [`AuthError::PermissionDenied`] for a certificate that names no user, or a deleted one.
     pub fn require_login(&self, caller: &Caller) -> Result<(), AuthError> {
         self.restrictions(caller).map(drop)
     }
@@ -58,6 +59,19 @@ impl Auth {
         self.restrictions(caller)?.map_or(Ok(()), |user| user.range(READ, keys))
     }
 
+    /// Whether `caller` may read the undo history of `keys`. That needs permission to write them,
+    /// so that a new permission to read does not reveal old secrets.
+    pub(crate) fn reaches_undo_history(&self, caller: &Caller, keys: &KeyRange) -> bool {
+        let may_write = |user: Restricted<'_>| user.range(WRITE, keys).is_ok();
+        self.restrictions(caller).is_ok_and(|user| user.is_none_or(may_write))
+    }
+
+    /// The permissions of all roles of `caller`, unless that may do everything or nothing.
+    pub(crate) fn permissions_of(&self, caller: &Caller) -> Option<Vec<Permission>> {
+        let user = self.restrictions(caller).ok()??;
+        Some(user.roles().flat_map(Role::permissions).cloned().collect())
+    }
+
     /// Returns `None` if `caller` may do everything.
     fn restrictions(&self, caller: &Caller) -> Result<Option<Restricted<'_>>, AuthError> {
         let user = match caller {
@@ -75,16 +89,24 @@ impl Auth {
             Caller::User { name, password_revision: None } => {
                 self.user(name).ok_or(AuthError::PermissionDenied)?
             }
+            Caller::Certificate { name, issued_at } => {
+                let user = self.user(name).filter(|_| !self.is_of_deleted_user(name, *issued_at));
+                user.ok_or(AuthError::PermissionDenied)?
+            }
         };
         Ok((!user.roles.contains(ROOT)).then_some(Restricted { auth: self, user }))
     }
 }
 
 impl Restricted<'_> {
+    fn roles(&self) -> impl Iterator<Item = &Role> {
+        self.user.roles.iter().filter_map(|name| self.auth.roles.get(name).map(|role| &**role))
+    }
+
     /// How far one of the user's roles extends `right` from `key` on.
     fn reach(&self, right: Right, key: &[u8]) -> Result<&End, AuthError> {
-        let roles = self.user.roles.iter().filter_map(|name| self.auth.roles.get(name));
-        roles.filter_map(|role| right(role).end_from(key)).max().ok_or(AuthError::PermissionDenied)
+        let ends = self.roles().filter_map(|role| right(role).end_from(key));
+        ends.max().ok_or(AuthError::PermissionDenied)
     }
 
     fn key(&self, right: Right, key: &[u8]) -> Verdict {
@@ -157,6 +179,7 @@ impl Store {
             }
             Write::Compact { .. }
             | Write::Purge
+            | Write::PurgeKeys(_)
             | Write::Tick
             | Write::RenewAll
             | Write::RevokeOwned(_)
@@ -180,7 +203,7 @@ impl Store {
             Read::Changes(query) => user.range(READ, &query.keys),
             Read::Usage { prefix, .. } => user.range(READ, &KeyRange::Prefix(prefix.clone())),
             Read::Txn(txn) => user.txn(txn, leases),
-            Read::Lease { keys: false, .. } => Ok(()),
+            Read::Lease { keys: false, .. } | Read::Auth(AuthQuery::OwnPermissions) => Ok(()),
             Read::Lease { id, keys: true } => user.lease(READ, leases, *id),
             Read::Leases => {
                 leases.by_id().iter().try_for_each(|lease| user.lease(READ, leases, *lease.0))

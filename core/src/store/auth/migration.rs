@@ -68,7 +68,7 @@ impl Auth {
             roles.into_iter().map(|(name, permissions)| (name, Arc::new(permissions.into())));
         let users = Arc::new(users.collect());
         let roles = Arc::new(roles.collect());
-        let mut auth = Self { token_key: None, changes: revision - 1, users, roles, bcrypt_cost };
+        let mut auth = Self { changes: revision - 1, users, roles, bcrypt_cost, ..Self::default() };
         token_key.map_or(Ok(()), |key| auth.enable(&key))?;
         if auth.size() > AUTH_BYTES_MAX { Err(AuthError::Full) } else { Ok(auth) }
     }

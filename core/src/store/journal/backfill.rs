@@ -15,14 +15,13 @@
 //! as the replaced one of the key's next change. So the earlier record refers to that *successor*
 //! instead. The history is always given up from its oldest end, so a successor is never gone.
 
-use crate::binary;
 use crate::blocks::{Corrupt, NoSpace};
 use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
 use crate::files::{Directory, File, FileKind};
 use crate::id::Revision;
 use crate::store::Store;
-use crate::store::journal::format::{Mark, RecordWriter, RecordedChange, Table, encode_record};
+use crate::store::journal::format::{Mark, RecordWriter, RecordedChange, Table};
 use crate::store::journal::page::{Page, PageRequest};
 use crate::store::journal::undo::{Reach, SPAN_DIVISOR};
 use crate::store::version::{Position, VersionData};
@@ -132,6 +131,17 @@ impl Backfill {
         *self = Self { files: self.files.clone(), ..Self::default() };
     }
 
+    /// Replaces the files with those that a checkpoint has `written` in their place, for a purge.
+    pub(super) fn adopt_rewritten(&mut self, written: &Self) {
+        let Some(first) = self.files.first().map(|file| file.span.start.position) else { return };
+        let kept = written.files.iter().filter(|file| file.span.start.position >= first);
+        let kept = Vec::from_iter(kept.cloned());
+        if kept.len() < self.files.len() {
+            self.drop_pages();
+        }
+        self.files = Arc::new(kept);
+    }
+
     /// Replaces the pages that a checkpoint has `written` with its files. It does nothing if those
     /// pages were dropped meanwhile.
     pub(super) fn adopt(&mut self, written: &Self) {
@@ -162,7 +172,9 @@ impl Backfill {
         buffer: &mut Vec<u8>,
     ) -> Result<Vec<Encoded>, Corrupt> {
         let mut encoded = Vec::new();
-        let is_large = |version: &VersionData| version.value_bytes() > inline_bytes_max;
+        let is_large = |version: &VersionData| {
+            version.value_bytes() > inline_bytes_max && version.erased_at().is_none()
+        };
         for page in pages {
             for record in page.records()? {
                 let RecordedChange { mut new, time, replaced, successor } = record.change()?;
@@ -179,11 +191,8 @@ impl Backfill {
                     self.successors.insert(old.position, new.position);
                 }
                 let start = buffer.len();
-                let replaced = replaced.as_ref().map(|old| record.with_key(old));
-                let mark = encode_record(record.with_key(&new), time, replaced, buffer);
-                if successor.is_some() {
-                    binary::append(&successor, buffer);
-                }
+                RecordedChange { new, time, replaced, successor }.append_to(buffer, record);
+                let mark = record.mark;
                 encoded.push(Encoded { mark, made_at: time, bytes: start..buffer.len() });
             }
         }
@@ -202,12 +211,13 @@ impl Store {
             .map_or((Position::after(own.revision), own.made_at), |it| (it.position, it.made_at));
         let after = self.erased_revision();
         let is_retained = now.0.saturating_sub(made_at.0) < micros(self.journal.undo?.retention);
-        (is_retained && end > Position::after(after)).then_some(PageRequest { after, end })
+        let request = PageRequest { after, end, purge: self.last_purge.index };
+        (is_retained && end > Position::after(after)).then_some(request)
     }
 
     /// Keeps `page` for the next checkpoint. Returns `false` if it is not what the store lacks.
     pub(crate) fn add_page(&mut self, page: Page, now: ClusterTime) -> bool {
-        let fits = self.missing_undo(now).is_some_and(|PageRequest { after, end }| {
+        let fits = self.missing_undo(now).is_some_and(|PageRequest { after, end, .. }| {
             page.end == end && (Position::after(after)..end).contains(&page.start.position)
         });
         if fits {
@@ -228,7 +238,8 @@ impl Store {
         self.journal.backfill.drop_pages();
     }
 
-    /// Writes the pages to files, if they fit into `room_bytes`. Invalid ones are dropped.
+    /// Writes the pages to files, if they fit into `room_bytes`. Invalid ones are dropped, and so
+    /// are those whose sender had not applied the same purges.
     pub(super) fn write_backfill(
         &mut self,
         room_bytes: u64,
@@ -244,6 +255,9 @@ impl Store {
         };
         (backfill.pages, backfill.page_bytes) = Default::default();
         backfill.taken_from = Some(oldest.start.position);
+        if pages.iter().any(|page| page.purge != self.last_purge.index) {
+            return Ok(());
+        }
         let mut buffer = Vec::new();
         let Ok(mut records) = backfill.encode(&pages, limits.inline_bytes_max, &mut buffer) else {
             return Ok(());

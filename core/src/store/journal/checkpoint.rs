@@ -46,6 +46,7 @@ impl Store {
         let mut store = self.clone();
         store.values.flush(directory)?;
         store.count_deaths();
+        store.erase_in_files(directory)?;
         // A base goes first, because a short disk may always have something to rewrite.
         let base_bytes = store.base_file_bytes(self.compression());
         let wants_base = store.wants_base() && base_bytes <= room_bytes;
@@ -56,6 +57,7 @@ impl Store {
         store.extend_journal(wants_base || store.needs_base(), directory)?;
         let written_bytes = store.file_bytes().saturating_sub(self.file_bytes());
         store.write_backfill(free_bytes.saturating_sub(written_bytes) / 2, directory)?;
+        store.erasures.finish(store.last_purge.index);
         *self = store;
         Ok(())
     }
@@ -222,8 +224,8 @@ impl Store {
 
     /// The last revision of a file that starts after revision `after`.
     ///
-    /// A file expires as a whole, so it must not span much time. The changes that have expired
-    /// already share one.
+    /// A file is given up as a whole, so it must neither span much time, nor take much of a limit
+    /// on the history's size. The changes that have expired already share one.
     fn end_of_file(&self, after: Revision) -> Revision {
         let Some(undo) = self.journal.undo.filter(|_| after < self.revision()) else {
             return self.revision();
@@ -232,9 +234,12 @@ impl Store {
         let first_time = replaced_at(after);
         let expired_before = self.last_command_time().0.saturating_sub(micros(undo.retention));
         let span = micros(undo.retention / SPAN_DIVISOR);
+        let bytes_max = undo.bytes_max.or(self.quota).unwrap_or(u64::MAX) / u64::from(SPAN_DIVISOR);
+        let bytes_from = |revision| self.mvcc.history_bytes_from(revision);
         self.first_revision(after.next(), |last| {
             let next_time = replaced_at(last);
-            next_time >= expired_before && next_time.saturating_sub(first_time) > span
+            let is_full = bytes_from(after) - bytes_from(last.next()) > bytes_max;
+            next_time >= expired_before && (is_full || next_time.saturating_sub(first_time) > span)
         })
     }
 

@@ -5,6 +5,7 @@ use crate::blocks::Corrupt;
 use crate::files::File;
 use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
+use crate::store::erasure::Erasures;
 use crate::store::journal::backfill::BackfilledFile;
 use crate::store::journal::format::{ChangeFile, Mark, Record, RecordBlock, RecordedChange, Table};
 use crate::store::version::Position;
@@ -22,6 +23,8 @@ pub(super) struct Source<'a> {
 pub(super) struct Cursor<'a> {
     backfilled: &'a [BackfilledFile],
     own: &'a [ChangeFile],
+    /// What the files have yet to lose.
+    erasures: &'a Erasures,
     /// Where the backfill ends, and the node's own history begins.
     own_start: Position,
     /// How many tables and blocks were read.
@@ -41,6 +44,7 @@ impl<'a> Cursor<'a> {
         Self {
             backfilled: &store.journal.backfill.files,
             own: &own[own.partition_point(|file| file.last() <= oldest)..],
+            erasures: &store.erasures,
             own_start: Position::after(oldest),
             reads: 0,
             file: None,
@@ -165,6 +169,7 @@ impl<'a> Cursor<'a> {
         budget: &mut WorkBudget,
     ) -> Result<RecordedChange, ReadError> {
         let mut change = record.change().map_err(|Corrupt| self.corruption())?;
+        self.erasures.apply(record, &mut change);
         if let Some(position) = change.successor {
             let is_reached = |mark: Mark| mark.position >= position;
             self.check_progress(successors.seek(is_reached, self.own_start, budget)?)?;

@@ -186,7 +186,11 @@ impl Store {
     /// ones, or that are from before a leader's snapshot.
     pub fn adopt_files(&mut self, files: StoreFiles) {
         if self.values.adopt_files(files.values) {
+            if files.journal.progress.purge != self.journal.files.progress.purge {
+                self.journal.backfill.adopt_rewritten(&files.backfill);
+            }
             self.journal.files = files.journal;
+            self.erasures.finish(self.journal.files.progress.purge);
             self.journal.backfill.adopt(&files.backfill);
             // The checkpoint may have found a corrupt file.
             if let (Some(undo), Some(oldest)) = (&mut self.journal.undo, files.oldest)
@@ -203,6 +207,7 @@ impl Store {
     pub(crate) fn follow_files(&mut self, original: &Self) {
         self.values.follow(&original.values);
         self.journal.clone_from(&original.journal);
+        self.erasures.finish(self.journal.files.progress.purge);
     }
 
     /// The last revision whose changes may be freed without a gap in the journal, if it has a use

@@ -223,11 +223,31 @@ pub(super) struct RecordedChange {
     pub(super) successor: Option<Position>,
 }
 
+impl RecordedChange {
+    /// The content of a record that has this change, with the key of `record`.
+    pub(super) fn encode(&self, record: Record<'_>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.append_to(&mut bytes, record);
+        bytes
+    }
+
+    /// Appends that content to `bytes`.
+    pub(super) fn append_to(&self, bytes: &mut Vec<u8>, record: Record<'_>) {
+        let replaced = self.replaced.as_ref().map(|old| record.with_key(old));
+        encode_record(record.with_key(&self.new), self.time, replaced, bytes);
+        if self.successor.is_some() {
+            binary::append(&self.successor, bytes);
+        }
+    }
+}
+
 /// A record of which only the start is decoded. A search needs no more to skip it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record<'a> {
     pub(super) mark: Mark,
     pub(super) key: &'a [u8],
+    /// The whole record.
+    pub(super) bytes: &'a [u8],
     /// What follows the key.
     encoded: &'a [u8],
 }
@@ -241,7 +261,7 @@ impl<'a> Record<'a> {
             let (mark, encoded) = binary::take(record).ok_or(Corrupt)?;
             // A version starts with its key.
             let (key, encoded) = binary::take(encoded).ok_or(Corrupt)?;
-            records.push(Self { mark, key, encoded });
+            records.push(Self { mark, key, bytes: record, encoded });
             content = rest;
         }
         Ok(records)

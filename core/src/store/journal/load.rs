@@ -79,6 +79,7 @@ impl Store {
         self.journal.files = Arc::new(files);
         self.journal.undo = manifest.oldest.map(|(revision, time)| Undo {
             retention: Duration::MAX,
+            bytes_max: None,
             oldest: Reach { revision, time, made_at: oldest_made_at },
             // If the files have expired, this has no effect, because the rest spans the retention.
             is_cut: is_cut || lost > Some(revision),

@@ -7,7 +7,7 @@
 use crate::blocks::Corrupt;
 use crate::bytes::Bytes;
 use crate::checksum::crc32;
-use crate::id::Revision;
+use crate::id::{Index, Revision};
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::capacity::write_bytes_max;
@@ -29,6 +29,8 @@ pub(crate) struct PageRequest {
     pub(super) after: Revision,
     /// It has the changes from this position on.
     pub(super) end: Position,
+    /// It must not get any value that the purge in this entry has erased.
+    pub(super) purge: Index,
 }
 
 /// Whether a node can answer a [`PageRequest`].
@@ -36,7 +38,7 @@ pub(crate) struct PageRequest {
 pub(crate) enum Coverage {
     /// Its files have the newest of the changes.
     Present,
-    /// They will have them after a checkpoint.
+    /// They will have them after a checkpoint, or it has yet to apply a purge.
     Later,
     /// Its history does not reach further back than the other node's.
     Absent,
@@ -48,6 +50,8 @@ pub(crate) struct Page {
     pub(super) start: Start,
     /// That of the request.
     pub(super) end: Position,
+    /// The latest purge that the sender has applied.
+    pub(super) purge: Index,
     records: Bytes,
     /// The CRC-32 of `records`.
     checksum: u32,
@@ -75,7 +79,8 @@ impl Store {
         let journaled = self.journal.files.progress.revision.max(self.own_oldest_revision());
         if self.journal.undo.is_none() || self.page_start(request) >= request.end {
             Coverage::Absent
-        } else if request.end > Position::after(journaled) {
+        } else if request.end > Position::after(journaled) || request.purge > self.last_purge.index
+        {
             Coverage::Later
         } else {
             Coverage::Present
@@ -137,7 +142,8 @@ impl Store {
             position = first;
         };
         let checksum = crc32(0, &records);
-        let page = Page { start, end: request.end, records: records.into(), checksum };
+        let purge = self.last_purge.index;
+        let page = Page { start, end: request.end, purge, records: records.into(), checksum };
         Ok(Some(page).filter(|page| page.len() > 0))
     }
 

@@ -39,6 +39,12 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// A reader that uses no file, and reaches back to `revision`. That must be in memory.
+    pub(in crate::store) fn without_files(store: &'a Store, revision: Revision) -> Self {
+        let oldest = (revision, store.time_of(revision));
+        Self { oldest, boundary: revision, ..Self::new(store, &Limits::default()) }
+    }
+
     /// The first change whose mark satisfies `is_reached`, which must be monotonic.
     pub(in crate::store) fn first_where(
         &mut self,

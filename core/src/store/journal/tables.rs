@@ -101,7 +101,7 @@ impl Row {
                     store.claims.insert(current.key.to_key(), id);
                 }
             }
-            Self::Auth(auth) => store.auth = auth,
+            Self::Auth(auth) => store.auth.restore_users(auth),
         }
     }
 }

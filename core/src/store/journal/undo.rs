@@ -19,7 +19,8 @@ use crate::store::version::Position;
 use crate::time::{ClusterTime, UnixTime, micros};
 use std::time::Duration;
 
-/// A file spans at most this fraction of the retention.
+/// A file spans at most this fraction of the retention and, unless it has only one revision, of the
+/// limit on the history's size.
 pub(super) const SPAN_DIVISOR: u32 = 16;
 
 /// How a node keeps its undo history.
@@ -71,6 +72,8 @@ pub(super) struct Reach {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Undo {
     pub(super) retention: Duration,
+    /// See [`UndoSettings::bytes_max`].
+    pub(super) bytes_max: Option<u64>,
     /// The reach of the node's own journal. It is never above the compacted revision.
     pub(super) oldest: Reach,
     /// Whether changes were given up for their size since any has last expired.
@@ -82,13 +85,19 @@ impl Store {
     /// Turns the undo history on with this `retention`, or else off. A store that was loaded from a
     /// checkpoint continues the history in that.
     pub fn keep_undo(&mut self, retention: Option<Duration>) {
-        let new = Undo { retention: Duration::MAX, oldest: self.own_reach(), is_cut: false };
+        let oldest = self.own_reach();
+        let new = Undo { retention: Duration::MAX, bytes_max: None, oldest, is_cut: false };
         let undo = self.journal.undo.unwrap_or(new);
         self.journal.undo = retention.map(|retention| Undo { retention, ..undo });
         if retention.is_none() {
             self.journal.backfill = Backfill::default();
         }
         self.drop_unneeded_files();
+    }
+
+    /// Has new files sized for an undo history of at most `bytes_max`.
+    pub(crate) fn plan_undo_size(&mut self, bytes_max: Option<u64>) {
+        self.journal.undo.iter_mut().for_each(|undo| undo.bytes_max = bytes_max);
     }
 
     /// The oldest revision after which the node has every change, and its time if that is known.

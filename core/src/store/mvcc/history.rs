@@ -6,7 +6,7 @@
 use crate::api::KeyRef;
 use crate::collections::cow_map::{CowMap, NODE_CAPACITY, Summary};
 use crate::collections::packed_keys::PackedKeys;
-use crate::store::version::{Change, Position, SharedVersion, Totals, Version};
+use crate::store::version::{Change, Position, SharedVersion, Totals, Version, VersionData};
 use crate::time::ClusterTime;
 use std::ops::{ControlFlow, Range};
 use triomphe::Arc;
@@ -177,6 +177,34 @@ impl History {
             chunk.changes.shrink_to_fit();
         }
         self.sealed.insert(full.last_position().expect("the chunk is full"), full);
+    }
+
+    /// Puts the result of `replace` in the place of each version for which that has one.
+    pub(super) fn replace_versions(
+        &mut self,
+        mut replace: impl FnMut(Version<'_>) -> Option<VersionData>,
+    ) {
+        let mut rewritten = |chunk: &Chunk| {
+            let mut copy = None;
+            for (at, change) in chunk.iter_from(Position::default()).enumerate() {
+                if let Some(new) = replace(change.new) {
+                    copy.get_or_insert_with(|| chunk.clone()).changes[at].new = new.into();
+                }
+                if let Some(old) = change.previous.and_then(&mut replace) {
+                    copy.get_or_insert_with(|| chunk.clone()).changes[at].previous =
+                        Some(old.into());
+                }
+            }
+            copy.map(Arc::new)
+        };
+        for (last, chunk) in self.sealed.clone().iter() {
+            if let Some(chunk) = rewritten(chunk) {
+                self.sealed.insert(*last, chunk);
+            }
+        }
+        if let Some(chunk) = rewritten(&self.newest) {
+            self.newest = chunk;
+        }
     }
 
     /// Frees the changes in `positions` that precede `kept`, and the previous versions of the

@@ -4,7 +4,7 @@
 //! may still be part of the result, so a range with a small limit needs little memory however many
 //! keys it has.
 
-use crate::api::{Item, Range};
+use crate::api::{Failure, Item, Range};
 use crate::bytes::Bytes;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::page::Page;
@@ -55,6 +55,9 @@ pub(super) fn sort_by_value(
     places.sort_unstable_by_key(|place| versions[*place].handle());
     let mut first = BinaryHeap::new();
     for place in places {
+        if let Some(compact_revision) = versions[place].erased_at() {
+            return Err(Failure::Compacted { compact_revision }.into());
+        }
         let value = versions[place].value.as_ref().expect("a range has no tombstones");
         first.push((SortKey::new(budget.read(values, value)?, range.descending), place));
         if first.len() > count {

@@ -115,6 +115,12 @@ impl Stream {
             return None;
         }
         let (changes, next) = self.collect(end, store, limits)?;
+        if let Some(purged) = changes.iter().find(|draft| draft.change.item.is_purged()) {
+            let mut later = store.mvcc.history().iter_from(Position::start_of(purged.revision()));
+            let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
+            watcher.erased_at = later.find_map(|change| change.new.erased_at());
+            return None;
+        }
         let partial = self.large.is_some() && next.sub > 0;
         if changes.is_empty() && (partial || self.large.is_none()) {
             return Some(next);
@@ -204,7 +210,7 @@ impl Watchers {
                     && watcher.wants(position, change)
                     && (check == 0 || keys.contains(key));
                 work += check;
-                if must_lag || (is_wanted && !can_send) {
+                if must_lag || (is_wanted && (!can_send || change.new.erased_at().is_some())) {
                     // This is not counted, because it took a turn or a request to become synced.
                     self.fall_behind((ticket, id), position.revision, limits);
                     continue;
@@ -296,7 +302,9 @@ impl Watchers {
         let end = Position::after(self.cursor.last_revision());
         stream.turn = id;
         if stream.watchers[&id].is_compacted(store) {
-            let event = WatchEvent::Compacted { id, compact_revision: store.compact_revision() };
+            let erased_at = stream.watchers[&id].erased_at.unwrap_or_default();
+            let compact_revision = store.compact_revision().max(erased_at);
+            let event = WatchEvent::Compacted { id, compact_revision };
             stream.send(ticket, store.revision(), event, out);
             stream.schedule(ticket, limits, &mut self.runnable);
             self.remove((ticket, id));

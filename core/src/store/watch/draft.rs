@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-/// A change whose cold values are empty so far.
+/// A change whose cold values are empty so far. One that is [purged](crate::api::Item::is_purged)
+/// ends its watch instead of being sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Draft {
     pub(super) change: Arc<KeyChange>,
@@ -21,13 +22,15 @@ impl Draft {
     pub(super) fn of(change: Change<'_>, with_previous: bool, values: &Values) -> Self {
         let mut cold = [None; 2];
         let mut item = |index: usize, version: Version<'_>| {
-            let bytes = version.value.as_ref().map(|value| {
+            let value = version.value.as_ref().filter(|_| version.erased_at().is_none());
+            let bytes = value.map(|value| {
                 let bytes = values.peek(value).inspect_err(|handle| cold[index] = Some(*handle));
                 bytes.cloned().unwrap_or_default()
             });
             version.item_with(bytes)
         };
-        let previous = change.replaced().filter(|_| with_previous).map(|old| item(1, old));
+        let previous = change.replaced().filter(|old| with_previous && old.erased_at().is_none());
+        let previous = previous.map(|old| item(1, old));
         let change = Arc::new(KeyChange { item: item(0, change.new), previous });
         Self { change, cold: (cold != [None; 2]).then(|| Arc::new(cold)) }
     }

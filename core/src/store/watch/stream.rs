@@ -70,6 +70,8 @@ pub(super) struct Watcher {
     pub(super) search: Search,
     /// The compacted revision when the watch was created. Changes up to it have no previous item.
     pub(super) compacted_at_start: Revision,
+    /// The revision of a purge that has erased one of the next changes.
+    pub(super) erased_at: Option<Revision>,
     /// The changes of the next response. It is empty between dispatches.
     pub(super) batch: Vec<Draft>,
 }
@@ -85,11 +87,13 @@ impl Watcher {
         self.watch.previous && revision > self.compacted_at_start
     }
 
-    /// Whether the history that this watch needs next has been freed.
+    /// Whether the history that this watch needs next has been freed or erased.
     pub(super) fn is_compacted(&self, store: &Store) -> bool {
         let revision = self.next.revision;
         let floor = store.mvcc.floor();
-        revision < floor || (revision == floor && self.wants_previous(revision))
+        revision < floor
+            || (revision == floor && self.wants_previous(revision))
+            || self.erased_at.is_some()
     }
 
     /// The lowest revision that a progress report may have. A watch without a start revision has

@@ -6,8 +6,8 @@
 
 use crate::error::{BackupError, ErrorKind};
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
+use aws_lc_rs::digest::{Context, SHA256};
 use raft_kv_core::config::REQUEST_BYTES_CEILING;
-use ring::digest::{Context, SHA256};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write as _};

@@ -12,6 +12,7 @@ use crate::error::{BackupError, ErrorKind};
 use crate::format::Checksum;
 use crate::progress::Progress;
 use crate::scratch::Scratch;
+use aws_lc_rs::digest::{SHA256, digest};
 use futures_util::{Stream, StreamExt as _, stream};
 use raft_kv_core::api::Moment;
 use raft_kv_core::archive::{BackupHeader, Point, Replay, Segment, Stop};
@@ -22,7 +23,6 @@ use raft_kv_core::time::UnixTime;
 use raft_kv_core::wal::ReplayError;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_net::clock::{format_time, wall_time};
-use ring::digest::{SHA256, digest};
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -154,6 +154,8 @@ impl Restored {
             committed_revision: revision,
             created_at: (time.0 / 1_000_000).cast_signed(),
             warnings: self.warnings,
+            losses: Vec::new(),
+            may_be_stale: false,
             ..Backup::of(self.header, self.snapshot)?
         })
     }

@@ -7,7 +7,7 @@ mod import;
 #[cfg(test)]
 mod tests;
 
-pub(super) use export::{encode, warning};
+pub(super) use export::{encode, locks_out_root, warning};
 pub(super) use import::decode;
 
 use super::bbolt::Reader;
@@ -67,6 +67,9 @@ struct Origin {
     incarnation: u64,
     #[prost(message, repeated, tag = "3")]
     voters: Vec<Voter>,
+    /// Whether the node had no quorum.
+    #[prost(bool, tag = "4")]
+    may_be_stale: bool,
 }
 
 #[derive(Message)]

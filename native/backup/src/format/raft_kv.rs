@@ -119,7 +119,6 @@ impl Backup {
             [last.term.0, last.index.0].iter().all(|it| (1..=POSITION_MAX).contains(it))
                 && store.last_command_time().0 <= TIME_MAX
                 && store.settings().cluster_version <= CLUSTER_VERSION_MAX;
-        let warnings = Vec::new();
         is_usable.then_some(Self {
             source,
             created_at,
@@ -127,7 +126,9 @@ impl Backup {
             committed_index,
             committed_revision,
             snapshot,
-            warnings,
+            warnings: Vec::new(),
+            losses: Vec::new(),
+            may_be_stale: false,
         })
     }
 }
@@ -144,12 +145,12 @@ pub(super) fn read_header(file: &mut (impl Read + Seek)) -> io::Result<[u8; HEAD
 mod tests {
     use super::*;
     use crate::format::{Format, decode};
+    use aws_lc_rs::digest::{SHA256, digest};
     use raft_kv_core::api::{Command, Condition, Write};
     use raft_kv_core::id::{ClusterId, EntryId, Index};
     use raft_kv_core::raft::SnapshotMeta;
     use raft_kv_core::store::Store;
     use raft_kv_core::time::ClusterTime;
-    use ring::digest::{SHA256, digest};
 
     fn backup(value_bytes: usize) -> Backup {
         let (mut store, time) = (Store::default(), ClusterTime(5));

@@ -12,6 +12,12 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 /// The organizational unit (OU) by which a CA declares that a certificate belongs to a node.
 pub(super) const NODE_UNIT: &str = "raft-kv node";
 
+/// The one by which it declares that a certificate may read only metrics and health.
+pub(super) const MONITOR_UNIT: &str = "raft-kv monitor";
+
+/// The start of a serial number whose next 8 bytes are the time of issue, in microseconds.
+pub(super) const TIMED_SERIAL_PREFIX: &[u8] = b"\x01rkv";
+
 /// The certificate that the remote side of a connection presented, after its chain has been
 /// verified. The server adds it to the extensions of each request. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -22,6 +28,8 @@ pub struct RemoteCertificate {
     /// Whether TLS accepts it from the side that dials.
     pub(super) may_dial: bool,
     has_node_unit: bool,
+    is_monitor: bool,
+    issued_at: raft_kv_core::time::UnixTime,
     /// Whether it has subject alternative names.
     pub(super) has_hosts: bool,
     der: Arc<CertificateDer<'static>>,
@@ -34,14 +42,20 @@ impl RemoteCertificate {
         // If there are several, Go uses the last one, and so does etcd.
         let name = subject.iter_common_name().last().and_then(|name| name.as_str().ok());
         let usage = parsed.extended_key_usage().ok().flatten();
-        let has_node_unit = subject
-            .iter_organizational_unit()
-            .any(|unit| unit.as_str().is_ok_and(|unit| unit == NODE_UNIT));
+        let has_unit = |name| {
+            subject.iter_organizational_unit().any(|unit| unit.as_str().is_ok_and(|it| it == name))
+        };
+        let exact = parsed.raw_serial().strip_prefix(TIMED_SERIAL_PREFIX);
+        let not_before = parsed.validity().not_before.timestamp().max(0) as u64 * 1_000_000;
+        let issued_at =
+            exact.and_then(<[u8]>::first_chunk).map_or(not_before, |it| u64::from_be_bytes(*it));
         Some(Self {
             name: name.map(Arc::from),
             may_dial: usage.as_ref().is_none_or(|usage| usage.value.client_auth),
             has_server_usage: usage.map(|usage| usage.value.server_auth),
-            has_node_unit,
+            has_node_unit: has_unit(NODE_UNIT),
+            is_monitor: has_unit(MONITOR_UNIT),
+            issued_at: raft_kv_core::time::UnixTime(issued_at),
             has_hosts: !matches!(parsed.subject_alternative_name(), Ok(None)),
             der: Arc::new(der.clone().into_owned()),
         })
@@ -63,6 +77,16 @@ impl RemoteCertificate {
     /// Whether the subject has the organizational unit `raft-kv node`.
     pub fn has_node_unit(&self) -> bool {
         self.has_node_unit
+    }
+
+    /// Whether the subject has the organizational unit `raft-kv monitor`.
+    pub fn is_monitor(&self) -> bool {
+        self.is_monitor
+    }
+
+    /// When it was issued, or else the start of its validity. Most CAs put that a little earlier.
+    pub fn issued_at(&self) -> raft_kv_core::time::UnixTime {
+        self.issued_at
     }
 
     /// Whether the certificate is valid for the host of `address` (`host:port`).

@@ -1,10 +1,11 @@
 //! The dialing side of TLS.
 
-use super::certificate::server_name;
+use super::certificate::{Validity, server_name};
 use super::error::TlsError;
-use super::pem::PemFiles;
+use super::pem::{PemFiles, first_to_expire};
 use super::policy::Policy;
-use super::stream::{ALPN_HTTP1, Removals, Stream};
+use super::stream::{ALPN_HTTP1, Stream};
+use super::tenure::{Removals, Tenure};
 use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tokio_rustls::TlsConnector;
 #[derive(Clone)]
 pub struct Connector {
     config: Arc<ClientConfig>,
+    validity: Option<Validity>,
     is_on_demand: bool,
     /// Set for a node's connections.
     pub(super) removals: Option<Removals>,
@@ -47,7 +49,20 @@ impl Connector {
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.certified_key()?))),
             None => builder.with_no_client_auth(),
         };
-        Ok(Self { config: Arc::new(config), is_on_demand: false, removals: None, runtime: None })
+        let chain = files.own.as_ref().map(|own| own.certificate.certificates()).transpose()?;
+        let validity = first_to_expire(&chain.unwrap_or_default());
+        Ok(Self {
+            config: Arc::new(config),
+            validity,
+            is_on_demand: false,
+            removals: None,
+            runtime: None,
+        })
+    }
+
+    /// When its own certificate is valid, if it has one.
+    pub fn validity(&self) -> Option<Validity> {
+        self.validity
     }
 
     /// Sets whether a WebSocket uses TLS only after the node has refused it without. This protects
@@ -91,11 +106,11 @@ impl Connector {
             }
         };
         if let Some(trust) = &self.removals {
-            trust
-                .borrow()
-                .check_revocation(tls.get_ref().1.peer_certificates().unwrap_or_default())?;
+            let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
+            let checked = trust.borrow().check_revocation(chain);
+            checked.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         }
-        Ok(Stream::tls(tls.into(), self.removals.clone()))
+        Ok(Stream::tls(tls.into(), self.removals.clone().map(Tenure::new)))
     }
 }
 

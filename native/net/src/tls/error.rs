@@ -1,6 +1,6 @@
 //! Descriptions of unusable certificates and failed handshakes.
 
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, ExtendedKeyPurpose};
 use std::{fmt, io};
 
 /// A certificate, key or CA is unusable. Holds one line of the form `what happened; what to do`.
@@ -14,7 +14,8 @@ impl TlsError {
         Self(message)
     }
 
-    pub(crate) fn no_ca() -> Self {
+    /// The error for a missing `--ca-file`.
+    pub fn no_ca() -> Self {
         Self("no CA is given; add --ca-file FILE".to_owned())
     }
 }
@@ -52,12 +53,18 @@ pub fn explain(error: &io::Error, address: &str) -> Option<String> {
             "{address} rejected our certificate as expired or not yet valid; renew it, or check \
              the clocks"
         ),
+        Error::AlertReceived(AlertDescription::CertificateRevoked) => {
+            format!("{address} rejected our certificate as revoked; get a new one")
+        }
+        Error::AlertReceived(AlertDescription::AccessDenied) => {
+            format!("{address} rejected our certificate for its name; use one with an allowed name")
+        }
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
             format!("{address} requires a client certificate; add --cert-file and --key-file")
         }
         Error::AlertReceived(alert) => format!(
             "{address} rejected our certificate or TLS settings ({alert:?}); use a client \
-             certificate from the cluster's CA"
+             certificate from the cluster's CA, or find the reason with raft-cli certs check"
         ),
         error => format!("TLS with {address} failed ({error}); check the address"),
     })
@@ -69,7 +76,7 @@ pub(super) fn certificate_problem(error: &Error) -> String {
     use CertificateError::*;
     match error {
         Error::InvalidCertificate(Expired | ExpiredContext { .. }) => {
-            "has expired; renew it with raft-cli certs node, or check the clock".to_owned()
+            "has expired; renew it with raft-cli certs, or check the clock".to_owned()
         }
         Error::InvalidCertificate(NotValidYet | NotValidYetContext { .. }) => {
             "is not valid yet; check the clock".to_owned()
@@ -84,16 +91,45 @@ pub(super) fn certificate_problem(error: &Error) -> String {
             expected.to_str(),
             list_names(presented),
         ),
-        Error::InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. }) => {
-            NOT_A_NODE.to_owned()
-        }
-        // rustls has no variant for this error of its verifier.
-        Error::InvalidCertificate(Other(cause)) if cause.to_string() == "CaUsedAsEndEntity" => {
-            "is a CA's (CA:TRUE), and so cannot identify a node or a client; use a certificate \
-             that a CA has issued"
+        Error::InvalidCertificate(Revoked) => "has been revoked; issue a new one".to_owned(),
+        Error::InvalidCertificate(ApplicationVerificationFailure) => {
+            "has none of the allowed names; issue one with such a name, or allow its name"
                 .to_owned()
         }
-        error => format!("is unusable ({error}); use an X.509 v3 certificate that is not a CA"),
+        Error::InvalidCertificate(InvalidPurposeContext { required, .. }) => {
+            let is_client = *required == ExtendedKeyPurpose::ClientAuth;
+            format!(
+                "or one of its CAs lacks the extended key usage {}; a client needs clientAuth, and \
+                 a node serverAuth too, as raft-cli certs issues them",
+                if is_client { "clientAuth" } else { "serverAuth" }
+            )
+        }
+        Error::InvalidCertificate(
+            UnsupportedSignatureAlgorithmContext { .. }
+            | UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => "has an unsupported kind of signature, such as SHA-1; reissue it with SHA-256".into(),
+        Error::InvalidCertificate(UnhandledCriticalExtension) => CRITICAL_EXTENSION.to_owned(),
+        // rustls has no variants for these errors of its verifier.
+        Error::InvalidCertificate(Other(cause)) => match cause.0.downcast_ref() {
+            Some(webpki::Error::CaUsedAsEndEntity) => {
+                "is a CA's (CA:TRUE), and so cannot identify a node or a client; use a certificate \
+                 that a CA has issued"
+                    .to_owned()
+            }
+            Some(webpki::Error::UnsupportedCertVersion) => {
+                "or one of its intermediate CAs is not X.509 v3; reissue it with an extension, \
+                 such as extendedKeyUsage"
+                    .to_owned()
+            }
+            Some(webpki::Error::UnsupportedCriticalExtension) => CRITICAL_EXTENSION.to_owned(),
+            Some(webpki::Error::NameConstraintViolation) => {
+                "violates the name constraints of its CA, or those are on other names than DNS \
+                 names and IP addresses; reissue it without such names, or by another CA"
+                    .to_owned()
+            }
+            _ => format!("is unusable ({cause}); reissue it, for example with raft-cli certs"),
+        },
+        error => format!("is unusable ({error}); reissue it, for example with raft-cli certs"),
     }
 }
 
@@ -105,6 +141,6 @@ fn list_names(names: &[String]) -> String {
     if names.is_empty() { "none".to_owned() } else { bare.collect::<Vec<_>>().join(", ") }
 }
 
-/// Completes the sentence "The certificate ..." for one that lacks a node's key usages.
-const NOT_A_NODE: &str = "is not a node's; a node needs the extended key usages \
-     serverAuth and clientAuth, as raft-cli certs node issues them";
+const CRITICAL_EXTENSION: &str = "or one of its intermediate CAs has a critical extension that is \
+     not supported, such as certificatePolicies or policyConstraints; reissue it with that \
+     extension not critical";

@@ -1,8 +1,11 @@
 //! A minimal certificate authority. All new keys are ECDSA P-256, which every TLS library supports.
 
-use super::certificate::{DAY_SECONDS, NODE_UNIT, Validity, now, timestamp};
+use super::certificate::{
+    DAY_SECONDS, MONITOR_UNIT, NODE_UNIT, TIMED_SERIAL_PREFIX, Validity, now, timestamp,
+};
 use super::error::TlsError;
 use super::pem::{KeyPairPem, Pem};
+use crate::clock::wall_time;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::KeyUsagePurpose::{CrlSign, DigitalSignature, KeyCertSign};
 use rcgen::{
@@ -109,6 +112,21 @@ impl Authority {
     /// The system provides no random numbers.
     pub fn client(&self, user: &str, days: u32) -> Result<Issued, TlsError> {
         let mut params = params(user, days);
+        params.extended_key_usages = vec![ClientAuth];
+        // The validity is backdated, so it cannot tell a deleted user's certificate from a new one.
+        let random = getrandom::u64().map_err(|_| failed(rcgen::Error::RingUnspecified))?;
+        let serial = [TIMED_SERIAL_PREFIX, &wall_time().0.to_be_bytes(), &random.to_be_bytes()];
+        params.serial_number = Some(serial.concat().into());
+        self.sign(params)
+    }
+
+    /// Issues a client certificate that may read only metrics and health.
+    ///
+    /// # Errors
+    /// The system provides no random numbers.
+    pub fn monitor(&self, name: &str, days: u32) -> Result<Issued, TlsError> {
+        let mut params = params(name, days);
+        params.distinguished_name.push(DnType::OrganizationalUnitName, MONITOR_UNIT);
         params.extended_key_usages = vec![ClientAuth];
         self.sign(params)
     }

@@ -3,12 +3,14 @@
 use super::certificate::{RemoteCertificate, Validity, server_name};
 use super::connector::Connector;
 use super::error::{TlsError, certificate_problem};
-use super::pem::{Dated, KeyPairPem, NodeFiles, PemFiles, provider};
-use super::policy::{Policy, Trust, revoked_serials};
+use super::pem::{Dated, KeyPairPem, NodeFiles, Pem, PemFiles, first_to_expire, provider};
+use super::policy::Policy;
 use super::stream::{ALPN_HTTP1, ALPN_HTTP2, Stream};
+use super::tenure::Tenure;
+use super::trust::Trust;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::UnixTime;
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, Error, ServerConfig};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -162,10 +164,9 @@ impl NodeTls {
         let handshake = acceptor.accept(tcp).into_fallible();
         match handshake.await {
             Ok(tls) => {
-                current
-                    .trust
-                    .check_dialer(tls.get_ref().1.peer_certificates().unwrap_or_default())?;
-                Ok(Stream::tls(tls.into(), Some(removals)))
+                let chain = tls.get_ref().1.peer_certificates();
+                let tenure = chain.map(|chain| Tenure::of_client(removals, chain));
+                Ok(Stream::tls(tls.into(), tenure))
             }
             Err((error, mut tcp)) => {
                 // Closing with unread input sends a TCP reset, which can overtake the alert.
@@ -200,20 +201,9 @@ impl TrustWatch {
 
 impl Loaded {
     fn new(files: &NodeFiles, policy: &Policy, audience: &Audience) -> Result<Self, TlsError> {
-        let (authorities, verifier) = match &files.ca {
-            Some(ca) => {
-                let (authorities, roots) = ca.authorities()?;
-                let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
-                if !policy.requires_certificate {
-                    builder = builder.allow_unauthenticated();
-                }
-                (authorities, builder.build().expect("there is at least one CA"))
-            }
-            None if policy.requires_certificate => return Err(TlsError::no_ca()),
-            None => (Vec::new(), WebPkiClientVerifier::no_client_auth()),
-        };
-        let revoked = files.crl.as_ref().map(revoked_serials).transpose()?.unwrap_or_default();
-        let trust = Arc::new(Trust { verifier, revoked, policy: policy.clone() });
+        let (authorities, roots) = files.ca.as_ref().map(Pem::authorities).transpose()?.unzip();
+        let authorities = authorities.unwrap_or_default();
+        let trust = Arc::new(Trust::new(roots, files.crl.as_ref(), policy.clone())?);
         let dialer = match audience {
             Audience::Clients => None,
             Audience::Peers(address) => Some(dialer(files, &trust, address.as_deref())?),
@@ -228,7 +218,7 @@ impl Loaded {
         }
         let mut config = policy
             .configure(ServerConfig::builder_with_provider)?
-            .with_client_cert_verifier(trust.verifier.clone())
+            .with_client_cert_verifier(trust.clone())
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(files.own.certified_key()?)));
         config.alpn_protocols = vec![ALPN_HTTP2.to_vec(), ALPN_HTTP1.to_vec()];
         // A resumed session would skip the verification of the client's certificate.
@@ -268,8 +258,8 @@ fn dialer(
 
     let own = files.dialing.as_ref().unwrap_or(&files.own);
     let chain = &own.certified_key()?.cert;
-    let certificate = (trust.verifier.verify_client_cert(&chain[0], &chain[1..], now))
-        .and_then(|_| {
+    let certificate = (trust.check_chain(&chain[0], &chain[1..], now))
+        .and_then(|()| {
             RemoteCertificate::parse(&chain[0]).ok_or(CertificateError::BadEncoding.into())
         })
         .map_err(|error| unusable(own, &error))?;
@@ -279,10 +269,6 @@ fn dialer(
 
 fn unusable(pair: &KeyPairPem, error: &Error) -> TlsError {
     TlsError(format!("the certificate {} {}", pair.certificate.source, certificate_problem(error)))
-}
-
-fn first_to_expire(certificates: &[Dated]) -> Option<Validity> {
-    certificates.iter().map(|(_, validity)| *validity).min_by_key(|validity| validity.not_after)
 }
 
 impl fmt::Debug for NodeTls {

@@ -2,7 +2,7 @@
 
 use super::certificate::Validity;
 use super::error::TlsError;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -53,15 +53,18 @@ pub struct PemFiles {
 /// A certificate that has been parsed, but not verified.
 pub(super) type Dated = (CertificateDer<'static>, Validity);
 
+pub(super) fn first_to_expire(certificates: &[Dated]) -> Option<Validity> {
+    certificates.iter().map(|(_, validity)| *validity).min_by_key(|validity| validity.not_after)
+}
+
 /// Makes our cryptography the default of the process, unless it has one. Libraries that configure
 /// their own TLS need that.
 pub fn install_provider() {
     let _ = Arc::unwrap_or_clone(provider()).install_default();
 }
 
-#[expect(deprecated, reason = "the post-quantum alternative, aws-lc-rs, is much slower to build")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(aws_lc_rs::default_provider())
 }
 
 impl Pem {
@@ -72,7 +75,26 @@ impl Pem {
             Validity::of(&der).map(|validity| (der, validity))
         });
         let all: Option<Vec<Dated>> = parsed.collect();
-        all.filter(|all| !all.is_empty()).ok_or_else(|| self.not_certificates())
+        let all = all.filter(|all| !all.is_empty());
+        self.check_whole("CERTIFICATE", all.as_ref().map_or(0, Vec::len))?;
+        all.ok_or_else(|| self.not_certificates())
+    }
+
+    /// Checks that the file has no block with this `label` beyond the `count` that were read. The
+    /// parser skips whatever it does not recognize.
+    pub(super) fn check_whole(&self, label: &str, count: usize) -> Result<(), TlsError> {
+        let text = String::from_utf8_lossy(&self.bytes);
+        let problem = if text.contains("-\0-\0-") || (count > 0 && text.contains('\0')) {
+            "has UTF-16 text or binary data; save all of it as PEM in UTF-8".to_owned()
+        } else if text.matches(&format!("{label}-----")).count() != 2 * count {
+            format!(
+                "has a {label} block that is corrupt, or whose BEGIN or END is not alone on its \
+                 line; remove any byte order mark, and end each block with a line break"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(TlsError(format!("{} {problem}", self.source)))
     }
 
     /// The CAs in the file that have not expired. rustls itself ignores the dates of a CA.
@@ -118,7 +140,7 @@ impl KeyPairPem {
                 ),
                 error => format!(
                     "cannot use {certificate} with {key} ({error}); use an X.509 v3 certificate \
-                     with a P-256, P-384, Ed25519 or RSA key of 2048 to 4096 bits"
+                     with an ECDSA, Ed25519 or RSA key of at least 2048 bits"
                 ),
             })
         })

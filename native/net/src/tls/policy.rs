@@ -2,18 +2,11 @@
 
 use super::certificate::RemoteCertificate;
 use super::error::TlsError;
-use super::pem::{Pem, provider};
+use super::pem::provider;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ConfigBuilder, ConfigSide, SupportedCipherSuite, WantsVerifier, WantsVersions};
-use std::collections::BTreeSet;
-use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use x509_parser::num_bigint::BigUint;
-use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
 /// A version of TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,66 +71,4 @@ impl Policy {
         (names.is_empty() || names.iter().any(|name| certificate.name() == Some(name)))
             && (hosts.is_empty() || hosts.iter().any(|host| certificate.is_valid_for(host)))
     }
-}
-
-/// Which remote certificates a node accepts at one time.
-#[derive(Debug)]
-pub(super) struct Trust {
-    pub(super) verifier: Arc<dyn ClientCertVerifier>,
-    /// Serial numbers.
-    pub(super) revoked: BTreeSet<BigUint>,
-    pub(super) policy: Policy,
-}
-
-impl Trust {
-    /// Checks that no certificate of `chain` has been revoked.
-    pub(super) fn check_revocation(&self, chain: &[CertificateDer<'_>]) -> io::Result<()> {
-        let is_good = |der: &CertificateDer<'_>| {
-            X509Certificate::from_der(der).is_ok_and(|(_, it)| !self.revoked.contains(&it.serial))
-        };
-        require(self.revoked.is_empty() || chain.iter().all(is_good), "has been revoked")
-    }
-
-    /// Checks what the handshake has not, for the chain of the dialing side.
-    pub(super) fn check_dialer(&self, chain: &[CertificateDer<'_>]) -> io::Result<()> {
-        let leaf = || chain.first().and_then(RemoteCertificate::parse);
-        let is_allowed = !self.policy.restricts_names()
-            || leaf().is_some_and(|leaf| self.policy.allows_names(&leaf));
-        require(is_allowed, "has none of the allowed names").and(self.check_revocation(chain))
-    }
-
-    /// Checks the chain of an established connection again.
-    pub(super) fn recheck(&self, chain: &[CertificateDer<'_>]) -> io::Result<()> {
-        let [leaf, intermediates @ ..] = chain else { return Ok(()) };
-        let verified = self.verifier.verify_client_cert(leaf, intermediates, UnixTime::now());
-        verified.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
-        self.check_revocation(chain)
-    }
-}
-
-fn require(condition: bool, problem: &str) -> io::Result<()> {
-    let error = || io::Error::new(ErrorKind::InvalidData, format!("the certificate {problem}"));
-    condition.then_some(()).ok_or_else(error)
-}
-
-/// The serial numbers in a file of revocation lists, in PEM or DER format.
-///
-/// As in etcd, a list's signature, issuer and dates are not checked. The operator has supplied the
-/// file, and it can only take access away. rustls would also reject lists of version 1.
-pub(super) fn revoked_serials(file: &Pem) -> Result<BTreeSet<BigUint>, TlsError> {
-    let unusable = || {
-        let source = &file.source;
-        TlsError(format!("{source} is not a revocation list; give a CRL in PEM or DER format"))
-    };
-    let lists = CertificateRevocationListDer::pem_slice_iter(&file.bytes);
-    let mut lists: Vec<_> = lists.collect::<Result<_, _>>().map_err(|_| unusable())?;
-    if lists.is_empty() {
-        lists.push(file.bytes.clone().into());
-    }
-    let mut serials = BTreeSet::new();
-    for der in &lists {
-        let (_, list) = CertificateRevocationList::from_der(der).map_err(|_| unusable())?;
-        serials.extend(list.iter_revoked_certificates().map(|it| it.serial().clone()));
-    }
-    Ok(serials)
 }

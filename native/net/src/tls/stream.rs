@@ -1,15 +1,14 @@
 //! A TCP connection with or without TLS.
 
 use super::certificate::RemoteCertificate;
-use super::policy::Trust;
+use super::error::certificate_problem;
+use super::tenure::Tenure;
 use std::io::{self, ErrorKind, IoSlice};
 use std::os::fd::AsFd as _;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
 use tokio_rustls::TlsStream;
 
 /// The ALPN name of HTTP/2.
@@ -18,20 +17,17 @@ pub(super) const ALPN_HTTP2: &[u8] = b"h2";
 /// The ALPN name of HTTP/1.1.
 pub(super) const ALPN_HTTP1: &[u8] = b"http/1.1";
 
-/// Receives what a node trusts whenever it removes a CA or its revocation lists change.
-pub(super) type Removals = watch::Receiver<Arc<Trust>>;
-
 /// An established connection.
 ///
-/// A node's TLS connection fails at its next read or write once the remote certificate has been
-/// revoked, or its CA has been removed.
+/// A node's TLS connection fails once the remote certificate has been revoked, or its CA has been
+/// removed. One that the node has accepted also fails when that certificate expires.
 #[derive(Debug)]
 pub struct Stream(Inner);
 
 #[derive(Debug)]
 enum Inner {
     Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>, Option<Removals>),
+    Tls(Box<TlsStream<TcpStream>>, Option<Box<Tenure>>),
 }
 
 trait Io: AsyncRead + AsyncWrite + Unpin {}
@@ -44,8 +40,24 @@ impl Stream {
         Self(Inner::Plain(tcp))
     }
 
-    pub(super) fn tls(tls: TlsStream<TcpStream>, removals: Option<Removals>) -> Self {
-        Self(Inner::Tls(Box::new(tls), removals))
+    pub(super) fn tls(tls: TlsStream<TcpStream>, tenure: Option<Tenure>) -> Self {
+        Self(Inner::Tls(Box::new(tls), tenure.map(Box::new)))
+    }
+
+    /// Keeps the connection open when the remote certificate expires. Cutting the links between
+    /// running nodes would turn a missed renewal into an outage.
+    pub fn outlive_certificate(&mut self) {
+        if let Inner::Tls(_, Some(tenure)) = &mut self.0 {
+            tenure.never_expire();
+        }
+    }
+
+    /// If the connection has failed because of the remote certificate, says why, and lets it work
+    /// again so that the caller can tell the other side. The caller must then close it.
+    pub fn take_refusal(&mut self) -> Option<String> {
+        let Inner::Tls(_, tenure) = &mut self.0 else { return None };
+        let tenure = tenure.take_if(|tenure| tenure.end().is_some())?;
+        Some(format!("the client's certificate {}", certificate_problem(tenure.end()?)))
     }
 
     /// The underlying socket.
@@ -89,32 +101,25 @@ impl Stream {
     pub fn move_to_current_runtime(self) -> io::Result<Self> {
         match self.0 {
             Inner::Plain(tcp) => TcpStream::from_std(tcp.into_std()?).map(Self::plain),
-            Inner::Tls(mut tls, removals) => {
+            Inner::Tls(mut tls, mut tenure) => {
+                tenure.iter_mut().for_each(|tenure| tenure.leave_runtime());
                 // The socket cannot be taken out of the TLS stream, so a duplicate replaces it.
                 let tcp = tls.get_mut().0;
                 *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())?;
-                Ok(Self(Inner::Tls(tls, removals)))
+                Ok(Self(Inner::Tls(tls, tenure)))
             }
         }
     }
 
     /// The stream to read and write, if the remote certificate is still trusted.
     fn trusted(&mut self) -> io::Result<Pin<&mut dyn Io>> {
-        let (tls, removals) = match &mut self.0 {
+        let (tls, tenure) = match &mut self.0 {
             Inner::Plain(tcp) => return Ok(Pin::new(tcp as &mut dyn Io)),
-            Inner::Tls(tls, removals) => (&mut **tls, removals),
+            Inner::Tls(tls, tenure) => (&mut **tls, tenure),
         };
-        if let Some(removals) = removals
-            && removals.has_changed().unwrap_or(false)
-        {
-            let trust = removals.borrow_and_update().clone();
-            if let Err(error) =
-                trust.recheck(tls.get_ref().1.peer_certificates().unwrap_or_default())
-            {
-                // Later reads and writes must fail too.
-                removals.mark_changed();
-                return Err(error);
-            }
+        if let Some(tenure) = tenure {
+            let checked = tenure.check(tls.get_ref().1.peer_certificates().unwrap_or_default());
+            checked.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
         }
         Ok(Pin::new(tls as &mut dyn Io))
     }
@@ -126,7 +131,11 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Poll::Ready(match ready!(self.trusted()?.poll_read(context, buffer)) {
+        let polled = self.trusted()?.poll_read(context, buffer);
+        if let (Poll::Pending, Inner::Tls(_, Some(tenure))) = (&polled, &mut self.0) {
+            tenure.wake_at_end(context);
+        }
+        Poll::Ready(match ready!(polled) {
             // Many clients omit TLS's close_notify. HTTP and WebSocket detect truncation anyway.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),
             result => result,

@@ -60,6 +60,11 @@ impl Reader {
         self.bytes.get_ref()
     }
 
+    /// The connection, to change its settings.
+    pub fn connection_mut(&mut self) -> &mut Stream {
+        self.bytes.get_mut()
+    }
+
     /// Reports end of file after `bytes` more bytes. `None` removes the limit, and the yielding.
     pub fn set_limit(&mut self, bytes: Option<u64>) {
         self.bytes.set_limit(bytes.unwrap_or(u64::MAX));

@@ -66,7 +66,7 @@ impl Channel {
         Remote {
             ip,
             presence,
-            certificate_name: of_user.and_then(RemoteCertificate::name).map(Into::into),
+            certificate_user: of_user.and_then(|it| Some((it.name()?.into(), it.issued_at()))),
             may_be_peer: self.has_peer_certificate || is_at_peer_port,
             is_at_peer_port,
             must_log_in: self.is_encrypted && certificate.is_none() && !admission.allow_anonymous,
@@ -86,6 +86,13 @@ impl Channel {
             // An etcd member takes the status 403 on these paths to mean that it has been removed.
             _ if path == "/raft" || path.starts_with("/raft/") => return Err(Error::NotFound),
             _ if !serves(self.traffic, path, is_grpc) => return Err(wrong_port(self.traffic)),
+            Some(certificate) if certificate.is_monitor() => {
+                if path == "/metrics" || is_probe(path) {
+                    return Ok(());
+                }
+                "this certificate may read only metrics and health; use one from raft-cli certs \
+                 client without --monitor"
+            }
             _ if !self.requires_tls || self.has_peer_certificate => return Ok(()),
             _ if !self.is_encrypted => {
                 "this node requires TLS; use https://, or add --certs-dir DIR or --ca-file FILE"

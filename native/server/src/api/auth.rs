@@ -23,6 +23,7 @@ use raft_kv_core::api::{AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, Rea
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::request::{Consistency, Request};
 use raft_kv_core::store::auth::Auth;
+use raft_kv_core::time::UnixTime;
 use raft_kv_core::wire::Credentials;
 use rounds::Rounds;
 use std::net::{IpAddr, Ipv4Addr};
@@ -57,8 +58,8 @@ pub(crate) struct Remote {
     pub ip: IpAddr,
     /// Whether it is still connected.
     pub(crate) presence: Presence,
-    /// The common name of its verified certificate.
-    pub certificate_name: Option<Name>,
+    /// The common name of its verified certificate, and when that was issued.
+    pub certificate_user: Option<(Name, UnixTime)>,
     /// Whether it could be a node, by its certificate or by the port that it has reached.
     pub may_be_peer: bool,
     /// Whether it has reached a port that serves only peers.
@@ -74,7 +75,7 @@ impl Remote {
         static UNKNOWN: Remote = Remote {
             ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             presence: Presence::ALWAYS,
-            certificate_name: None,
+            certificate_user: None,
             may_be_peer: false,
             is_at_peer_port: false,
             must_log_in: false,
@@ -84,8 +85,8 @@ impl Remote {
 
     /// The caller until it logs in: the user whom its certificate names, if any.
     pub(crate) fn caller(&self) -> Caller {
-        match self.certificate_name.clone().filter(|name| name.len() <= NAME_BYTES_MAX) {
-            Some(name) => Caller::User { name, password_revision: None },
+        match self.certificate_user.clone().filter(|(name, _)| name.len() <= NAME_BYTES_MAX) {
+            Some((name, issued_at)) => Caller::Certificate { name, issued_at },
             None if self.must_log_in => Caller::Untrusted { has_token: false },
             None => Caller::Anonymous,
         }
@@ -246,13 +247,16 @@ impl Authenticator {
 
     fn sign(&self, caller: &Caller) -> Secret {
         let users = self.users();
-        let (Caller::User { name, password_revision }, Some(key)) = (caller, users.token_key())
-        else {
+        let (Some(name), Some(key)) = (caller.name(), users.token_key()) else {
             return Secret::default();
         };
-        // The token for a certificate ends like any other.
-        let current = users.user(name).map(|user| user.password_revision);
-        let Some(revision) = password_revision.or(current) else { return Secret::default() };
+        let revision = match caller {
+            Caller::User { password_revision: Some(revision), .. } => Some(*revision),
+            _ if users.require_login(caller).is_err() => None,
+            // The token for a certificate ends like any other.
+            _ => users.user(name).map(|user| user.password_revision),
+        };
+        let Some(revision) = revision else { return Secret::default() };
         let expires_at = now() + self.token_lifetime_seconds;
         let claims = Claims::new(name.clone(), revision, users.generation(), expires_at);
         self.tokens.sign(key, &claims)
@@ -276,7 +280,19 @@ impl Authenticator {
     /// # Errors
     /// As [`Auth::require_login`].
     pub(crate) fn require_login(&self, caller: &Caller) -> Result<(), Error> {
-        self.view.auth().require_login(caller).map_err(|it| unless_starting(&self.view, it))
+        let users = self.view.auth();
+        users.require_login(caller).map_err(|reason| match caller {
+            Caller::Certificate { name, issued_at }
+                if users.user(name).is_some() && users.is_of_deleted_user(name, *issued_at) =>
+            {
+                let reason = format!(
+                    "the certificate dates from before an earlier user {name:?} was deleted; issue \
+                     a new one"
+                );
+                Error::Denied { reason }
+            }
+            _ => unless_starting(&self.view, reason),
+        })
     }
 
     /// Resolves with the error of [`Authenticator::require_login`] as soon as there is one: when

@@ -123,7 +123,7 @@ impl BackupStream {
                     Err(io::Error::other("its client has left or stopped reading"))
                 }
             };
-            if let Err(error) = clone.stream(cluster, format, send) {
+            if let Err(error) = clone.stream(cluster, format, !is_current, send) {
                 info!(%revision, "backup abandoned: {error}");
                 let error = corruption_in(&error).map_or(Error::DiskFull, |_| Error::CorruptValue);
                 let _ = sender.blocking_send(Err(error));

@@ -25,7 +25,7 @@ pub(super) fn authorize(remote: &Remote, command: &str) -> Result<(), Error> {
         "creating a cluster needs TLS and the client certificate of root; give --certs-dir, or run \
          raft-kv {command} on each node's machine"
     );
-    let is_root = remote.certificate_name.as_deref() == Some(ROOT);
+    let is_root = remote.certificate_user.as_ref().is_some_and(|(name, _)| &**name == ROOT);
     is_root.then_some(()).ok_or(Error::Denied { reason })
 }
 

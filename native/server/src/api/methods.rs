@@ -69,7 +69,7 @@ impl Methods {
                     Some(None) => &methods.delete,
                     None => &methods.txn,
                 },
-                Write::Compact { .. } | Write::Purge => &methods.compact,
+                Write::Compact { .. } | Write::Purge | Write::PurgeKeys(_) => &methods.compact,
                 Write::Grant { .. } => &methods.lease_grant,
                 Write::KeepAlive { .. } | Write::KeepAliveBatch(_) => &methods.lease_keep_alive,
                 Write::Revoke { .. } | Write::RevokeOwned(_) => &methods.lease_revoke,

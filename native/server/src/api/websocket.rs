@@ -110,7 +110,9 @@ pub(crate) async fn serve_client(
         }
         Err(error) => (error, Encoding::Binary),
     };
+    let denial = socket.get_mut().connection_mut().take_refusal();
     let refusal = meter::of(&mut socket).and_then(|meter| meter.error.take());
+    let refusal = denial.map(|reason| Error::Denied { reason }).or(refusal);
     match refusal.map_or(error, ConnectionError::Protocol) {
         ConnectionError::Protocol(error) => {
             websocket::close_with_error(socket, encoding, error).await;

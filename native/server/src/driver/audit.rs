@@ -63,6 +63,10 @@ fn describe(request: &Request) -> Option<String> {
             format!("compact to revision {revision}")
         }
         Request::Write { write: Write::Purge, .. } => "purge the history".to_owned(),
+        // The name of a key may be a secret too.
+        Request::Write { write: Write::PurgeKeys(_), .. } => {
+            "purge the old values of some keys".to_owned()
+        }
         Request::Write { write: Write::Raise(alarm), .. } => format!("raise alarm {alarm}"),
         Request::Write { write: Write::Disarm(alarm), .. } => format!("disarm alarm {alarm}"),
         Request::Write { write: Write::RevokeOwned(it), .. } => {

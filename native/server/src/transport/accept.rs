@@ -37,6 +37,7 @@ pub(crate) async fn serve_peer(
             match admit(&transport, hello, certificate.clone(), trust).await {
                 Ok(Some(connection)) => {
                     on_admitted();
+                    socket.get_mut().connection_mut().outlive_certificate();
                     meter::remove(&mut socket);
                     return connection.serve(socket).await;
                 }

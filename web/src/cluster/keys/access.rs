@@ -1,7 +1,7 @@
 //! Finds the part of a prefix that the user may read, and scans it.
 
 use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
-use raft_kv_core::api::{Access, AuthInfo, AuthQuery, Item, KeyRange, Name, Range, Read};
+use raft_kv_core::api::{Access, AuthInfo, AuthQuery, Item, KeyRange, Range, Read};
 use raft_kv_core::client::Pages;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
@@ -16,19 +16,16 @@ pub(super) struct Readable {
     pub is_restricted: bool,
 }
 
-/// Fails with [`PERMISSION_DENIED`] if the user may read none of `keys`, or if the user's roles are
-/// unknown and do not cover all of them.
+/// Fails with [`PERMISSION_DENIED`] if the user may read none of `keys`.
 pub(super) async fn readable(client: &Client, keys: KeyRange) -> Result<Readable, Error> {
     // This read costs the node nothing but the check of the permission.
     let probe = Range { count_only: true, skip_count: true, ..Range::new(keys.clone()) };
-    let user = match (client.read(Read::Range(probe)).await, client.user()) {
-        (Err(error), Some(user)) if error == PERMISSION_DENIED => user,
-        (result, _) => {
-            return result.map(|_| Readable { ranges: vec![keys], is_restricted: false });
-        }
-    };
+    match client.read(Read::Range(probe)).await {
+        Err(error) if error == PERMISSION_DENIED => {}
+        result => return result.map(|_| Readable { ranges: vec![keys], is_restricted: false }),
+    }
     let (mut ranges, mut cursor) = (Vec::new(), Some(keys.start().clone()));
-    for permitted in permitted_ranges(client, user).await? {
+    for permitted in permitted_ranges(client).await? {
         let Some(start) = cursor.as_ref().map(|it| it.max(permitted.start()).clone()) else {
             break;
         };
@@ -45,19 +42,15 @@ pub(super) async fn readable(client: &Client, keys: KeyRange) -> Result<Readable
 }
 
 /// The ranges that the user's roles may read, ordered by their start.
-async fn permitted_ranges(client: &Client, user: Name) -> Result<Vec<KeyRange>, Error> {
-    let reply = client.read(Read::Auth(AuthQuery::User(user))).await?;
-    let Reply::Auth(AuthInfo::Names(roles)) = reply else { return Err(unexpected_reply()) };
+async fn permitted_ranges(client: &Client) -> Result<Vec<KeyRange>, Error> {
+    let reply = client.read(Read::Auth(AuthQuery::OwnPermissions)).await?;
+    let Reply::Auth(AuthInfo::Permissions(permissions)) = reply else {
+        return Err(unexpected_reply());
+    };
     let mut ranges: Vec<KeyRange> = Vec::new();
-    for role in roles {
-        let reply = client.read(Read::Auth(AuthQuery::Role(role))).await?;
-        let Reply::Auth(AuthInfo::Permissions(permissions)) = reply else {
-            return Err(unexpected_reply());
-        };
-        for permission in permissions.into_iter().filter(|it| it.access != Access::Write) {
-            let index = ranges.partition_point(|range| range.start() < permission.keys.start());
-            ranges.insert(index, permission.keys);
-        }
+    for permission in permissions.into_iter().filter(|it| it.access != Access::Write) {
+        let index = ranges.partition_point(|range| range.start() < permission.keys.start());
+        ranges.insert(index, permission.keys);
     }
     Ok(ranges)
 }

@@ -3,7 +3,7 @@
 //! There is no executor: the model polls its few futures after every input.
 
 use super::query::TICKS_PER_SECOND;
-use raft_kv_core::api::{Item, Name, RangeResult, Read, WatchRequest};
+use raft_kv_core::api::{Item, RangeResult, Read, WatchRequest};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::{Call, Next, SessionPool};
 use raft_kv_core::error::{AuthError, Error};
@@ -57,8 +57,6 @@ struct State {
     now: Instant,
     /// The commit index that the node reported in the handshake, while the connection is open.
     known_commit: Option<Index>,
-    /// Who has logged in with a password.
-    user: Option<Name>,
     should_reconnect: bool,
     last_id: u64,
     sessions: SessionPool,
@@ -79,7 +77,6 @@ impl Client {
         Self(Rc::new(RefCell::new(State {
             now: Instant(0),
             known_commit: None,
-            user: None,
             should_reconnect: false,
             last_id: 0,
             sessions: SessionPool::new(seed),
@@ -94,11 +91,6 @@ impl Client {
 
     pub(super) fn is_open(&self) -> bool {
         self.0.borrow().known_commit.is_some()
-    }
-
-    /// Who has logged in with a password.
-    pub(super) fn user(&self) -> Option<Name> {
-        self.0.borrow().user.clone()
     }
 
     /// A new ID for a request or a watch.
@@ -185,9 +177,8 @@ impl Client {
         }
     }
 
-    pub(super) fn on_opened(&self, user: Option<Name>, commit_index: Index) {
-        let state = &mut *self.0.borrow_mut();
-        (state.user, state.known_commit) = (user, Some(commit_index));
+    pub(super) fn on_opened(&self, commit_index: Index) {
+        self.0.borrow_mut().known_commit = Some(commit_index);
     }
 
     pub(super) fn on_closed(&self) {

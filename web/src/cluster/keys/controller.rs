@@ -79,8 +79,32 @@ impl KeyBrowser {
             self.linked = Location::default();
             address::replace("cluster/keys");
         }
+        if let Some(pool) = &pool {
+            let handle = self.handle.clone();
+            pool.on_login_change(Box::new(move || handle.update(Self::on_login_change)));
+        }
         (self.pool, self.connection, self.model) = (pool, None, new_model());
         self.model.open(self.linked.clone());
+        self.clear_fields()
+    }
+
+    fn on_login_change(&mut self) -> Result {
+        match self.pool.as_ref().map(Pool::login_state) {
+            None | Some(LoginState::Accepted) => self.draw_dialog(),
+            Some(LoginState::Required | LoginState::Expired) => {
+                self.model.forget();
+                self.draw()
+            }
+            // No log-in at this page can bring a draft back.
+            Some(LoginState::Ended(_)) => {
+                self.model.perform(Action::CloseDialog);
+                self.model.forget();
+                self.clear_fields()
+            }
+        }
+    }
+
+    fn clear_fields(&mut self) -> Result {
         for field in
             ["#keys-prefix", "#keys-moment", "#keys-filter", "#editor-key", "#editor-value"]
         {
@@ -155,9 +179,7 @@ impl KeyBrowser {
 
     fn on_connection_event(&mut self, event: connection::Event) -> Result {
         match event {
-            connection::Event::Opened { commit_index } => {
-                self.model.on_opened(self.pool.as_ref().and_then(Pool::user), commit_index);
-            }
+            connection::Event::Opened { commit_index } => self.model.on_opened(commit_index),
             connection::Event::Frame(frame) => self.model.on_frame(frame),
             connection::Event::Closed { .. } => self.model.on_closed(),
         }
@@ -298,8 +320,8 @@ impl KeyBrowser {
 
     fn draw_dialog(&mut self) -> Result {
         // A modal dialog would block the log-in form. The draft returns after the log-in.
-        let needs_login = !self.model.client.is_open()
-            && self.pool.as_ref().is_some_and(|pool| pool.login_state() != LoginState::Accepted);
+        let needs_login =
+            self.pool.as_ref().is_some_and(|pool| pool.login_state() != LoginState::Accepted);
         let Model { editor, bulk, .. } = &mut self.model;
         let is_open = editor.is_some() || bulk.is_some();
         let is_shown = is_open && self.connection.is_some() && !needs_login;

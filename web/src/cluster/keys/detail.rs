@@ -195,7 +195,7 @@ fn versions_of(KeyHistory { items, stamps, .. }: KeyHistory) -> Vec<Version> {
 }
 
 fn summarize(item: &Item, previous: Option<&Item>) -> String {
-    if item.value.is_none() {
+    if item.is_delete() {
         return "Deleted".to_owned();
     }
     history::detail(Value::of(item), previous.map(Value::of))

@@ -16,7 +16,7 @@ use super::query::Query;
 use super::recent::{Scope, parse_filter};
 use super::search::{self, End, Search};
 use crate::cluster::model::format::{self, Clock};
-use raft_kv_core::api::{Item, Moment, Name};
+use raft_kv_core::api::{Item, Moment};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, Revision};
@@ -107,14 +107,13 @@ impl Model {
         }
     }
 
-    /// `user` has logged in with a password.
-    pub(super) fn on_opened(&mut self, user: Option<Name>, commit_index: Index) {
+    pub(super) fn on_opened(&mut self, commit_index: Index) {
         self.reload();
         // The search of a link fails until the user has logged in.
         if let Some(Search { end: Some(End::Failed(_)), .. }) = self.search {
             self.navigate(self.location.clone());
         }
-        self.client.on_opened(user, commit_index);
+        self.client.on_opened(commit_index);
         self.heartbeat.on_opened(&self.client);
         self.for_each_feed(Feed::start);
     }
@@ -122,6 +121,15 @@ impl Model {
     pub(super) fn on_closed(&mut self) {
         self.client.on_closed();
         self.for_each_feed(Feed::interrupt);
+    }
+
+    /// Drops all keys and values that it has read, because the user's access has ended. The
+    /// location and the work in the dialog stay.
+    pub(super) fn forget(&mut self) {
+        let location = std::mem::take(&mut self.location);
+        self.folder = Folder::new(&self.client, Bytes::new(), None);
+        (self.search, self.detail, self.leases, self.export) = (None, None, None, None);
+        self.navigate(location);
     }
 
     pub(super) fn on_frame(&mut self, frame: Frame) {

@@ -241,7 +241,7 @@ fn with_lost_response() -> Fixture {
 #[test]
 fn write_and_watch_continue_on_the_next_connection() {
     let mut browser = with_lost_response();
-    browser.model.on_opened(None, Index(0));
+    browser.model.on_opened(Index(0));
     browser.watches.clear();
     browser.advance(1);
     assert_eq!(browser.watches.len(), 2);

@@ -9,7 +9,7 @@ use crate::etcd_messages::{key_value, permission_message};
 use crate::format::bbolt::{self, Bucket, Record};
 use crate::format::{Content, Failure};
 use prost::Message as _;
-use raft_kv_core::api::{Name, Permission};
+use raft_kv_core::api::{Name, Permission, ROOT};
 use raft_kv_core::archive::Lineage;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::store::Store;
@@ -28,8 +28,12 @@ pub(crate) fn encode<'a>(
     let Snapshot { meta, store } = &backup.snapshot;
     let Lineage { cluster, first_cluster } = Lineage::of(&meta.configuration, store);
     let voters = backup.voters().into_iter().map(|it| Voter { id: it.id.0, address: it.address });
-    let origin =
-        Origin { cluster: backup.cluster.0, incarnation: cluster.0, voters: voters.collect() };
+    let origin = Origin {
+        cluster: backup.cluster.0,
+        incarnation: cluster.0,
+        voters: voters.collect(),
+        may_be_stale: backup.may_be_stale,
+    };
     let extension = Extension {
         nonce: random_bytes::<32>().into(),
         bcrypt_cost: store.auth().bcrypt_cost(),
@@ -37,6 +41,12 @@ pub(crate) fn encode<'a>(
         origin: Some(origin),
     };
     bbolt::write(|| buckets(store, &extension, failure.clone()), on_measured)
+}
+
+/// Whether etcd would demand a log-in, and be unable to verify the password of root.
+pub(crate) fn locks_out_root(store: &Store) -> bool {
+    let hash = store.auth().user(ROOT).and_then(|root| root.password_hash.as_ref());
+    store.auth().is_enabled() && hash.is_some_and(|hash| bcrypt_cost_of(hash).is_none())
 }
 
 /// Names the users whose passwords etcd cannot verify, if there are any.
@@ -63,7 +73,7 @@ pub(super) fn buckets<'a>(
         (AUTH_ENABLED.into(), vec![token_key.is_some().into()]),
         (AUTH_REVISION.into(), revision.to_be_bytes().into()),
     ];
-    let meta = meta(store.compact_revision(), extension);
+    let meta = meta(store.intact_revision(), extension);
     vec![
         (bucket::KEYS, Box::new(changes(store, failure))),
         (bucket::LEASES, Box::new(store.granted_leases().map(lease))),

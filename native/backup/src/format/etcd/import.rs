@@ -41,8 +41,11 @@ pub(crate) fn decode(
     scratch: &mut Scratch,
     progress: &Progress,
 ) -> Result<Backup, FormatError> {
-    let mut decoder =
-        Decoder { reader: Reader::open(file, length, progress)?, warnings: Vec::new() };
+    let mut decoder = Decoder {
+        reader: Reader::open(file, length, progress)?,
+        warnings: Vec::new(),
+        losses: Vec::new(),
+    };
     let Meta { compacted, applied, mut extension } = decoder.meta()?;
     let ancestor = Incarnation(extension.as_ref().map_or(0, |it| it.first_cluster));
     let origin = extension.as_mut().and_then(|it| it.origin.take());
@@ -67,7 +70,12 @@ pub(crate) fn decode(
     };
     let meta = SnapshotMeta { last, time, configuration };
     let backup = Backup::new(Source::Etcd, ClusterId(origin.cluster), Snapshot { meta, store });
-    Ok(Backup { created_at: 0, warnings: decoder.warnings, ..backup })
+    let (Decoder { mut warnings, losses, .. }, may_be_stale) = (decoder, origin.may_be_stale);
+    warnings.extend(losses.iter().cloned());
+    warnings.extend(may_be_stale.then(|| {
+        "this snapshot was taken without a quorum, so it may lack acknowledged writes".to_owned()
+    }));
+    Ok(Backup { created_at: 0, warnings, losses, may_be_stale, ..backup })
 }
 
 /// The content of the bucket `meta`.
@@ -82,6 +90,7 @@ struct Meta {
 struct Decoder<'a, F> {
     reader: Reader<'a, F>,
     warnings: Vec<String>,
+    losses: Vec<String>,
 }
 
 impl<F: Read + Seek> Decoder<'_, F> {
@@ -194,7 +203,7 @@ impl<F: Read + Seek> Decoder<'_, F> {
 
     fn roles(&mut self, tables: &mut AuthTables) -> Result<(), FormatError> {
         self.reader.scan(bucket::ROLES, |key, value| {
-            let Some(name) = name("role", &key, &mut self.warnings) else { return Ok(()) };
+            let Some(name) = name("role", &key, &mut self.losses) else { return Ok(()) };
             let role: Role = parse(bucket::ROLES, &value)?;
             let (mut permissions, mut positions) = (Vec::<Permission>::new(), HashMap::new());
             let mut has_invalid = false;
@@ -226,7 +235,7 @@ impl<F: Read + Seek> Decoder<'_, F> {
 
     fn users(&mut self, tables: &mut AuthTables) -> Result<(), FormatError> {
         self.reader.scan(bucket::USERS, |key, value| {
-            let Some(name) = name("user", &key, &mut self.warnings) else { return Ok(()) };
+            let Some(name) = name("user", &key, &mut self.losses) else { return Ok(()) };
             let user: User = parse(bucket::USERS, &value)?;
             let has_password =
                 !user.password_hash.is_empty() && !user.options.is_some_and(|it| it.no_password);
@@ -234,7 +243,9 @@ impl<F: Read + Seek> Decoder<'_, F> {
             // A hash that is too costly is kept, because it works again after a return to etcd.
             let password_hash = hash.filter(|hash| hash.expose().len() <= NAME_BYTES_MAX);
             if has_password && !password_hash.as_ref().is_some_and(password::is_usable) {
-                self.warnings.push(format!(
+                let is_loss = &*name == ROOT && tables.token_key.is_some();
+                let list = if is_loss { &mut self.losses } else { &mut self.warnings };
+                list.push(format!(
                     "the password of user {name:?} is locked, because its hash is not bcrypt with \
                      a cost of at most {}; set it again with raft-cli user passwd, after a restore \
                      with --disable-auth if no administrator can log in",
@@ -262,11 +273,11 @@ fn item(pair: &KeyValue, revision: Revision, is_delete: bool) -> Option<Item> {
     })
 }
 
-/// The name of a user or role, or `None` with a warning if no request could refer to it.
-fn name(kind: &str, bytes: &[u8], warnings: &mut Vec<String>) -> Option<Name> {
+/// The name of a user or role, or `None` with a loss if no request could refer to it.
+fn name(kind: &str, bytes: &[u8], losses: &mut Vec<String>) -> Option<Name> {
     let name = str::from_utf8(bytes).ok().filter(|name| name.len() <= NAME_BYTES_MAX);
     if name.is_none() {
-        warnings.push(format!(
+        losses.push(format!(
             "{kind} {} is left out, because its name is not UTF-8 of at most {NAME_BYTES_MAX} \
              bytes; add it under another name",
             quote(bytes)

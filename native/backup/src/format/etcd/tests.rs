@@ -160,6 +160,7 @@ fn users_that_cannot_be_carried_over_are_named_and_locked() {
     let backup = read_with(&[(bucket::USERS, users)]).unwrap();
     let [costly, long, binary] = &backup.warnings[..] else { panic!("{:?}", backup.warnings) };
     assert!(costly.contains("\"costly\"") && long.contains("xxxx") && binary.contains("\\xff"));
+    assert_eq!(backup.losses, [long.clone(), binary.clone()]);
     assert!(Format::Etcd.warning(&backup).unwrap().contains(r#"["argon2"]"#));
 
     let store = read(&write(&backup, Format::Etcd), false).unwrap().snapshot.store;
@@ -242,7 +243,8 @@ fn snapshot_names_the_very_cluster_that_wrote_it_until_etcd_has_run_on_it() {
         read_with(&[(bucket::META, meta), (bucket::MEMBERS, members)]).unwrap()
     };
     let voter = || Voter { id: 4, address: "drill:8001".to_owned() };
-    let own = || Some(Origin { cluster: 9, incarnation: 2, voters: vec![voter()] });
+    let own =
+        || Some(Origin { cluster: 9, incarnation: 2, voters: vec![voter()], may_be_stale: false });
     assert_eq!(origin(in_etcd(1, own())), known);
     assert_eq!(origin(in_etcd(2, own())), Default::default());
     assert_eq!(origin(in_etcd(1, None)), Default::default());

@@ -7,12 +7,12 @@
 
 use super::hashing::{BUSY, Hashing, Owner};
 use crate::memory::Memory;
+use aws_lc_rs::hmac;
 use hashbrown::HashMap;
 use raft_kv_core::api::{Caller, Name, Secret};
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::store::auth::Auth;
 use raft_kv_net::password;
-use ring::hmac;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

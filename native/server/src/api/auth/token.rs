@@ -3,13 +3,13 @@
 //! A token needs no state of its own, so it is valid at every node and across restarts. The replica
 //! refuses it once its user is deleted or has a new password, or the key has been discarded.
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hashbrown::HashMap;
 use raft_kv_core::api::{Caller, Name, Secret};
 use raft_kv_core::id::ClusterId;
 use raft_kv_core::store::auth::Auth;
-use ring::hmac;
 use std::sync::{Mutex, PoisonError};
 
 /// The most tokens whose last use a node remembers.

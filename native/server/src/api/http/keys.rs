@@ -171,7 +171,7 @@ async fn put(
         }
     };
     let result = write(store, key, Some(value), granted.or(lease), condition, preconditions).await;
-    if let (Err(Error::ConditionFailed { .. }), Some(id)) = (&result, granted) {
+    if let Some(id) = granted.filter(|_| result.as_ref().is_err_and(Error::is_refusal)) {
         // If this fails too, the unused lease expires by itself.
         let _ = store.write(Write::Revoke { id }).await;
     }

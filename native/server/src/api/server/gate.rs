@@ -90,7 +90,7 @@ impl Connection {
         let has_slot =
             needs_slot && request.uri().path() != PEER_PATH && self.permit.admit_as_client();
         match route.access {
-            Access::Metrics if self.remote.certificate_name.is_some() => {}
+            Access::Metrics if self.remote.certificate_user.is_some() => {}
             Access::Closed | Access::Status | Access::Metrics => login.clone()?,
             Access::Open | Access::Public | Access::Probe => {}
         }
@@ -147,7 +147,7 @@ impl Connection {
         route: Route,
         upload: &mut Upload,
     ) -> Result<Caller, Error> {
-        let is_scraper = route.access == Access::Metrics && self.remote.certificate_name.is_some();
+        let is_scraper = route.access == Access::Metrics && self.remote.certificate_user.is_some();
         if is_scraper || matches!(route.access, Access::Public | Access::Probe) {
             return Ok(self.remote.caller());
         }

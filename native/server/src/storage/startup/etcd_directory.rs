@@ -85,6 +85,12 @@ pub(crate) fn convert(
         .map_err(|reason| refusal(root, &reason))?;
     let (node, addresses) = members(&etcd.members, &options.address)
         .map_err(|reason| refusal(root, &format!("its members are unusable ({reason})")))?;
+    if let Some(loss) = etcd.backup.losses.first() {
+        return Err(NodeError::other(format!(
+            "cannot convert etcd's data without a loss: {loss}. Nothing has been changed, so \
+             correct that in etcd, or take a snapshot there and give it to raft-kv restore --lossy"
+        )));
+    }
     let summary = etcd.backup.summary();
     let members = numbered_members(&addresses);
     // etcd's tools have no flag for the intent, and their procedures must not fail for lack of one.

@@ -64,22 +64,24 @@ impl StateClone {
         self,
         cluster: ClusterId,
         format: Format,
+        may_be_stale: bool,
         send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
     ) -> io::Result<()> {
         let report_corruption = self.handle.corruption_reporter();
-        self.encode(cluster, format, send).inspect_err(report_corruption)
+        self.encode(cluster, format, may_be_stale, send).inspect_err(report_corruption)
     }
 
     fn encode(
         self,
         cluster: ClusterId,
         format: Format,
+        may_be_stale: bool,
         send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
     ) -> io::Result<()> {
         let Self { snapshot, handle, spool } = self;
         // Each byte is measured first, and encoded later.
         let advance = |bytes| _ = handle.advance(bytes / 2);
-        let backup = Backup::new(Source::Cluster, cluster, snapshot);
+        let backup = Backup { may_be_stale, ..Backup::new(Source::Cluster, cluster, snapshot) };
         if let Some(warning) = format.warning(&backup) {
             warn!("in the snapshot, {warning}");
         }

@@ -59,7 +59,7 @@ impl Fixture {
     pub(super) fn reconnect(&mut self) {
         self.watches.clear();
         self.model.on_closed();
-        self.model.on_opened(self.caller.name().cloned(), Index(0));
+        self.model.on_opened(Index(0));
         self.settle();
     }
 
@@ -112,21 +112,17 @@ impl Fixture {
             Request::Read { consistency: Consistency::Linearizable, .. } if !self.has_quorum => {
                 Err(Error::NoQuorum)
             }
-            Request::Read { read, .. } => {
-                let keys = match &read {
-                    Read::Range(range) => Some(range.keys.clone()),
-                    Read::Changes(query) => Some(query.keys.clone()),
-                    Read::History { key, .. } => Some(KeyRange::Key(key.clone())),
-                    Read::Usage { prefix, .. } => Some(KeyRange::Prefix(prefix.clone())),
-                    _ => None,
-                };
-                keys.map_or(Ok(()), |keys| self.store.auth().require_read(&self.caller, &keys))?;
-                WorkBudget::unlimited(|budget| {
-                    let found = self.store.read(&read, &Limits::default(), budget);
-                    self.work += if matches!(read, Read::Range(_)) { budget.spent() } else { 0 };
-                    found
-                })
-            }
+            Request::Read { read, .. } => WorkBudget::unlimited(|budget| {
+                let found = self.store.read_as(
+                    &self.caller,
+                    Default::default(),
+                    &read,
+                    &Limits::default(),
+                    budget,
+                );
+                self.work += if matches!(read, Read::Range(_)) { budget.spent() } else { 0 };
+                found
+            }),
             Request::Write { session, write, .. } => {
                 let outcome =
                     self.apply_command(Command::of(self.caller.clone(), session, write))?;

@@ -44,7 +44,7 @@ fn time_becomes_a_revision_unless_a_clock_was_ahead() {
     browser.time = UnixTime(3_600_000_000);
     browser.put("other", "from the future");
     browser.perform(Action::Travel(Moment::Time(now), now));
-    assert!(browser.model.notice.as_ref().unwrap().contains("clock was ahead"));
+    assert!(browser.model.notice.as_ref().unwrap().contains("clocks were ahead"));
 }
 
 #[test]

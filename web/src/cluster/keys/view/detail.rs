@@ -46,6 +46,9 @@ fn is_current(item: &Item, versions: &Versions) -> bool {
 fn absence(detail: &Detail, versions: &Versions) -> String {
     let oldest = versions.oldest;
     match detail.selection.revision {
+        _ if versions.shown.as_ref().is_some_and(|shown| shown.item.is_purged()) => {
+            "This value has been purged.".to_owned()
+        }
         Some(revision) if revision < oldest => {
             format!("Revision {revision} has been compacted. The history starts at {oldest}.")
         }
