@@ -388,7 +388,7 @@ fn unsafe_or_unusable_settings_refuse_the_start_and_change_nothing() {
         (ca.sign(expired).unwrap(), "has expired"),
         (other_ca.node(&[], 1).unwrap(), "is not signed by a trusted CA"),
         (ca.sign(foreign("db1", &[ServerAuth, ClientAuth])).unwrap(), "localhost (its names: db1)"),
-        (ca.sign(foreign("localhost", &[ServerAuth])).unwrap(), "is not a node's"),
+        (ca.sign(foreign("localhost", &[ServerAuth])).unwrap(), "lacks the extended key usage"),
         (Issued { key: valid().key, ..valid() }, "is not the key of the certificate"),
         (Issued { key: "garbage".to_owned(), ..valid() }, "has no private key"),
         (Issued { certificate: String::new(), ..valid() }, "has no certificate"),

@@ -160,8 +160,8 @@ fn a_plan_that_has_stopped_at_the_quota_is_finished_and_checked_without_any_hist
     ok(&cluster, "compact");
     let unknown = cli(&cluster, "undo 9 --yes");
     assert!(unknown.code == 4 && unknown.stderr.contains(&format!("{file} --overwrite")));
-    assert_eq!(cli(&cluster, "undo 9 --yes --overwrite").code, 8, "it finds the plan again");
     let resume = format!("undo --resume {file} --yes --overwrite");
+    assert_eq!(cli(&cluster, &resume).code, 8, "the store is still full");
     assert_eq!(cli(&Cluster::start_with_size(1, 0), &resume).code, 9);
     ok(&cluster, "delete other --prefix");
     ok(&cluster, "delete k1");

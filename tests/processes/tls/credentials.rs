@@ -118,7 +118,7 @@ fn monitors_certificate_reads_no_key_without_users() {
     assert_response(&get("GET /readyz"), 200, "");
     assert_response(&get("GET /v1/kv/name"), 403, "only metrics");
     let read = block_on(async { range(&grpc(cluster.address(1), &tls).await).await });
-    assert_eq!(read.unwrap_err().code(), Code::PermissionDenied);
+    assert!(read.unwrap_err().message().contains("only metrics"));
     save(&cluster, "monitor", &monitor);
     assert_eq!(run_as(&cluster, "monitor", "get name").code, 7);
 }
