@@ -46,6 +46,14 @@ pub(super) fn check(
         Request::Read { consistency: Consistency::Local, .. } => {
             tracker.check_permissions_age(state, caller)
         }
+        // How a certificate is encoded depends on the cluster version, which is not known yet.
+        Request::Write { .. }
+            if matches!(caller, Caller::Certificate { .. })
+                && state.cluster_version() == 0
+                && tracker.is_starting(state) =>
+        {
+            Err(Error::Incomplete)
+        }
         // Catching up can take long, so redirect the read to the leader.
         Request::Read { consistency: Consistency::Linearizable, .. } if is_blocked => redirect(),
         // The same goes for a result that this node would have to derive from its store.

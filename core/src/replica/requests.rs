@@ -57,10 +57,11 @@ impl Replica {
             request => request,
         };
         let Self { state, tracker, versions, .. } = self;
-        let caller = caller.at_version(state.cluster_version());
         if let Err(error) = admission::check(state, tracker, versions, origin, &caller, &request) {
             return self.respond(origin, Err(error));
         }
+        let is_read = matches!(request, Request::Read { .. });
+        let caller = if is_read { caller } else { caller.at_version(state.cluster_version()) };
         match request {
             Request::Status => self.respond(origin, Ok(Reply::Status(Box::new(self.status())))),
             Request::LogExcerpt { first } => {

@@ -10,7 +10,9 @@ use crate::model::sessions::is_retry;
 use crate::model::validity::{accepts_certificates, request_flaws};
 use crate::model::{Model, only_reads};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{AuthChange, Caller, LeaseInfo, Read, StoreHash, Txn, TxnResult, Write};
+use raft_kv_core::api::{
+    ACCESS_VERSION, AuthChange, Caller, LeaseInfo, Read, StoreHash, Txn, TxnResult, Write,
+};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, NodeId, Revision, Term, Ticket};
 use raft_kv_core::request::{Consistency, Reply, Request, Response};
@@ -108,6 +110,12 @@ impl Responses {
         if let Request::Write { write: Write::Auth(AuthChange::Enable { .. }), .. } = request
             && matches!(response, Err(Error::Invalid { .. }))
             && !accepts_certificates(node)
+        {
+            return Ok(());
+        }
+        if let Request::Write { write: Write::PurgeKeys(_), .. } = request
+            && matches!(response, Err(Error::Invalid { .. }))
+            && model.state(pending.applied).cluster_version < ACCESS_VERSION
         {
             return Ok(());
         }
@@ -246,8 +254,12 @@ fn check_write(
         let (command, expected) = model.state(at).command.as_deref()?;
         let is_own = session.is_none() || command.session == *session;
         // An earlier attempt may have had another token.
-        let is_callers =
-            command.caller == *caller || (at < earliest && command.caller.name() == caller.name());
+        let is_callers = command.caller == *caller
+            || (at < earliest && command.caller.name() == caller.name())
+            || matches!((caller, &command.caller), (
+                Caller::Certificate { name, .. },
+                Caller::User { name: logged, password_revision: None },
+            ) if name == logged && model.state(applied).cluster_version < ACCESS_VERSION);
         (is_own && is_retry(&command.write, write) && is_callers).then_some((at, expected))
     };
     let mut entries = (earliest.0..=model.last().0).map(Index).filter_map(entry);

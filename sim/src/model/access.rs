@@ -129,11 +129,13 @@ impl Rules {
             Caller::Node => return Ok(()),
             Caller::Anonymous => return Err(AuthError::LoginRequired),
             Caller::Unverified => return Err(AuthError::InvalidToken),
-            Caller::User { name, password_revision } => (name, *password_revision),
-            // The simulated ones are all older than the cluster.
-            Caller::Certificate { name, .. } if self.deleted.contains(name) => {
+            // The simulated certificates are all older than the cluster.
+            Caller::Certificate { name, .. } | Caller::User { name, password_revision: None }
+                if self.deleted.contains(name) =>
+            {
                 return Err(AuthError::PermissionDenied);
             }
+            Caller::User { name, password_revision } => (name, *password_revision),
             Caller::Certificate { name, .. } => (name, None),
         };
         let user = self.users.get(name);

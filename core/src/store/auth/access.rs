@@ -10,6 +10,7 @@ use crate::store::Store;
 use crate::store::auth::role::{Intervals, Role};
 use crate::store::auth::{Auth, User};
 use crate::store::lease::Leases;
+use crate::time::UnixTime;
 
 type Verdict = Result<(), AuthError>;
 
@@ -72,6 +73,12 @@ impl Auth {
         Some(user.roles().flat_map(Role::permissions).cloned().collect())
     }
 
+    /// The user to whom a certificate belongs.
+    fn holder(&self, name: &str, issued_at: UnixTime) -> Result<&User, AuthError> {
+        let user = self.user(name).filter(|_| !self.is_of_deleted_user(name, issued_at));
+        user.ok_or(AuthError::PermissionDenied)
+    }
+
     /// Returns `None` if `caller` may do everything.
     fn restrictions(&self, caller: &Caller) -> Result<Option<Restricted<'_>>, AuthError> {
         let user = match caller {
@@ -86,13 +93,9 @@ impl Auth {
             Caller::Node => return Ok(None),
             Caller::Anonymous => return Err(AuthError::LoginRequired),
             Caller::Unverified => return Err(AuthError::InvalidToken),
-            Caller::User { name, password_revision: None } => {
-                self.user(name).ok_or(AuthError::PermissionDenied)?
-            }
-            Caller::Certificate { name, issued_at } => {
-                let user = self.user(name).filter(|_| !self.is_of_deleted_user(name, *issued_at));
-                user.ok_or(AuthError::PermissionDenied)?
-            }
+            // A node that has not applied the upgrade yet forwards a certificate without its age.
+            Caller::User { name, password_revision: None } => self.holder(name, UnixTime(0))?,
+            Caller::Certificate { name, issued_at } => self.holder(name, *issued_at)?,
         };
         Ok((!user.roles.contains(ROOT)).then_some(Restricted { auth: self, user }))
     }
