@@ -109,9 +109,9 @@ fn client_can_read_the_error_for_an_oversized_body() {
     let cluster = Cluster::start();
     let address = cluster.address(1);
     let request = format!("PUT /v1/kv/name HTTP/1.1\r\nHost: {address}");
-    let response = http_request(address, &request, &vec![0; 20 << 20]);
+    let response = http_request(address, &request, &vec![0; 100 << 20]);
     assert!(response.starts_with("HTTP/1.1 413 Payload Too Large"), "{response}");
-    assert!(response.contains("too_large"), "{response}");
+    assert!(response.contains("limit of 1572864"), "{response}");
 }
 
 #[test]

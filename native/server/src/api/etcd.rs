@@ -29,6 +29,7 @@ mod items;
 mod json;
 mod kv;
 mod lease;
+mod lenient;
 mod lock;
 mod maintenance;
 mod measure;
@@ -129,9 +130,10 @@ pub(crate) fn refusal(path: &str, format: Format, error: Error) -> Response {
 pub(crate) fn count_elements(format: Format, path: &str, body: &[u8]) -> Result<usize, Error> {
     let (count, count_max) = match format {
         Format::Protobuf => (most_elements(path, body)?, ELEMENTS_MAX),
-        Format::Gateway => {
-            (body.iter().filter(|byte| matches!(byte, b'{' | b',')).count(), 3 * ELEMENTS_MAX)
-        }
+        Format::Gateway => (
+            body.iter().filter(|byte| matches!(byte, b'{' | b'[' | b',')).count(),
+            3 * ELEMENTS_MAX,
+        ),
         Format::Binary | Format::Json => return Ok(0),
     };
     if count > count_max { Err(Error::TooManyOperations) } else { Ok(count) }

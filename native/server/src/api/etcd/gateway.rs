@@ -7,6 +7,7 @@ use super::backend::REQUIRE_LEADER;
 use super::errors;
 use super::framing::{Encoded, PREFIX_BYTES, framed_length};
 use super::json::convert;
+use super::lenient::normalize;
 use crate::api::Api;
 use crate::api::http::received;
 use crate::inbox::CallContext;
@@ -265,14 +266,20 @@ async fn next_message(body: &mut Body) -> Result<Option<Vec<u8>>, Status> {
 
 /// Converts the JSON objects in `body` to gRPC messages. Only a streaming method reads several.
 fn parse(method: &MethodDescriptor, body: &[u8]) -> Result<Vec<u8>, Status> {
+    // Few bodies need the detour, which copies them twice.
+    let messages = parse_strictly(method, body)
+        .or_else(|error| parse_strictly(method, &normalize(&method.input(), body).ok_or(error)?));
+    messages.map_err(|error| Status::invalid_argument(describe(&error)))
+}
+
+fn parse_strictly(method: &MethodDescriptor, body: &[u8]) -> serde_json::Result<Vec<u8>> {
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut json = serde_json::Deserializer::from_slice(body);
     let mut segments = Vec::new();
     // `end` succeeds if only whitespace is left.
     while json.end().is_err() && (segments.is_empty() || method.is_client_streaming()) {
         let message = DynamicMessage::deserialize_with_options(method.input(), &mut json, &options);
-        let message = message.map_err(|error| Status::invalid_argument(describe(&error)))?;
-        segments.extend(Encoded::of(&message).into_segments());
+        segments.extend(Encoded::of(&message?).into_segments());
     }
     if segments.is_empty() && !method.is_client_streaming() {
         segments = Encoded::default().into_segments();
@@ -367,6 +374,7 @@ mod tests {
             parse_range(r#"{"key":"-_8","sortOrder":2,"limit":3,"revision":null,"new":[1]}"#),
             expected
         );
+        assert_eq!(parse_range(r#"{"key":"+/\r\n8=\n","sort_order":2,"limit":"3e0"}"#), expected);
         assert_eq!(parse_range(" "), Some(RangeRequest::default()));
         assert_eq!(parse_range("{"), None);
         assert_eq!(parse(&find_method("watch").unwrap(), b"{}\n{} {}\n").unwrap(), [0; 15]);

@@ -200,6 +200,8 @@ impl Connection {
     ///
     /// The rest of the body is read first. Otherwise the stream or the connection would be reset,
     /// and nginx and HAProxy often forward that instead of an error on which the client must act.
+    /// A stream has no end to wait for, and a body that is too large may outlast its client's
+    /// deadline, so those are read while the response is sent.
     pub(super) async fn refuse(
         &self,
         request: Request<Body>,
@@ -207,6 +209,7 @@ impl Connection {
         upload: Upload,
         error: Error,
     ) -> HttpResponse {
+        let responds_first = route.is_duplex || matches!(error, Error::TooLarge { .. });
         let response = match route.format {
             Format::Gateway if matches!(error, Error::Denied { .. }) => rejection(&error),
             Format::Protobuf | Format::Gateway => {
@@ -225,7 +228,7 @@ impl Connection {
         {
             let limit = DISCARD_TIMEOUTS[usize::from(route.is_duplex)];
             let discarding = timeout(limit, discarding).map(|_| drop(charge));
-            if route.is_duplex {
+            if responds_first {
                 tokio::spawn(discarding);
             } else {
                 discarding.await;

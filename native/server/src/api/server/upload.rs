@@ -37,9 +37,8 @@ const QUEUED_BYTES: usize = 128;
 /// How long a client may pause in the middle of a message.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// The same while an unwanted body is discarded, and how many bytes are.
+/// The same while an unwanted body is discarded.
 const DISCARD_PAUSE_MAX: Duration = Duration::from_secs(1);
-const DISCARD_BYTES_MAX: usize = 64 << 20;
 
 /// Whole gRPC messages, with their charge and a token that counts them.
 type Messages = Result<(Bytes, Charge, Arc<()>), Error>;
@@ -261,12 +260,11 @@ impl Upload {
         Ok(())
     }
 
-    /// Reads and drops a bounded part of the rest.
+    /// Reads and drops the rest. The caller limits the time.
     pub(super) async fn discard(mut self) {
         self.buffer = Vec::new();
-        let mut bytes = 0;
-        while bytes < DISCARD_BYTES_MAX && self.has_more(DISCARD_PAUSE_MAX).await == Ok(true) {
-            bytes += std::mem::take(&mut self.rest).len();
+        while self.has_more(DISCARD_PAUSE_MAX).await == Ok(true) {
+            self.rest.clear();
         }
     }
 }
