@@ -39,6 +39,9 @@ mod samples;
 mod snapshots;
 #[path = "common/tape.rs"]
 mod tape;
+#[cfg(feature = "nodes")]
+#[path = "properties/typed.rs"]
+mod typed;
 
 use raft_kv_testbed::sweep;
 use rand_core::{Rng as _, SeedableRng as _};
@@ -80,6 +83,13 @@ fn segments_of_an_archive_are_rejected_or_replayed() {
 #[test]
 fn snapshots_of_etcd_are_rejected_or_round_trip() {
     for_any_bytes(3_000, 400, etcd_snapshots::check);
+}
+
+#[cfg(feature = "nodes")]
+#[test]
+fn what_is_printed_reads_back_as_itself() {
+    for_any_bytes(100_000, 60, typed::check);
+    for_any_bytes(50, 1_000, typed::check_words);
 }
 
 #[test]

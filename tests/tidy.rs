@@ -134,18 +134,19 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("core", "consensus"),
         ("sim", "core check"),
         // The checker of traces must share no logic with the Raft that it can check.
-        ("sim/check", ""),
+        ("sim/check", "text"),
         ("display", "core"),
         ("etcd-api", ""),
-        ("native/net", "core"),
+        ("native/text", ""),
+        ("native/net", "core text"),
         // Only its doctest uses the server.
         ("native/client", "core net server"),
-        ("native/backup", "core etcd-api net client"),
+        ("native/backup", "core etcd-api net client text"),
         ("native/server", "core etcd-api net client backup"),
-        ("native/cli", "core display etcd-api net client backup"),
-        ("native", "core net client backup server cli"),
+        ("native/cli", "core display etcd-api net client backup text"),
+        ("native", "core display net client backup server cli text"),
         ("web", "core display sim check testbed"),
-        ("tests", "core etcd-api sim net client backup server cli launcher site testbed"),
+        ("tests", "core display etcd-api sim net client backup server cli launcher site testbed"),
         ("tests/testbed", "core"),
         ("tests/launcher", ""),
         ("tests/site", ""),
@@ -168,7 +169,7 @@ fn packages_depend_on_each_other_in_one_direction() {
 fn libraries_build_nothing_that_only_others_need() {
     for (package, forbidden) in [
         ("raft-kv-client", "raft-kv-server argon2 bcrypt rcgen tonic"),
-        ("raft-kv-server", "clap toml yaml-rust2 object_store reqwest age zstd rcgen"),
+        ("raft-kv-server", "clap toml saphyr jiff object_store reqwest age zstd rcgen"),
         ("raft-kv-cli", "raft-kv-server"),
     ] {
         let tree = cargo(&format!("tree --locked --edges normal,build --prefix none -p {package}"));

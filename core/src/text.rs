@@ -1,6 +1,8 @@
 //! Byte strings in human-readable formats. JSON shows valid UTF-8 as a string and anything else as
 //! `{"base16": "00ff"}`. Binary formats carry the raw bytes. Their sizes are in binary units.
 
+pub mod shell;
+
 use crate::bytes::Bytes;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
@@ -136,7 +138,7 @@ pub fn display(bytes: &[u8]) -> String {
 /// Formats bytes in the notation that `raft-cli` and the page share. The characters that
 /// `needs_escape` selects become `\\`, `\t`, `\n`, `\r`, `\x1B` or `\u{202e}`, and bytes that are
 /// not UTF-8 become `\xFF`.
-pub fn escape(bytes: &[u8], needs_escape: impl Fn(char) -> bool) -> String {
+pub fn escape(bytes: &[u8], mut needs_escape: impl FnMut(char) -> bool) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
@@ -155,10 +157,13 @@ pub fn escape(bytes: &[u8], needs_escape: impl Fn(char) -> bool) -> String {
 
 /// Formats a number of bytes, such as `1.5 MiB`.
 pub fn size(bytes: u64) -> String {
-    let power = (bytes.max(1).ilog2() / 10).min(4);
-    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
-    let decimals = usize::from(power > 0);
-    format!("{:.decimals$} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
+    if bytes < 1 << 10 {
+        return format!("{bytes} B");
+    }
+    let tenths = |power: usize| ((20 * u128::from(bytes)) >> (10 * power)).div_ceil(2);
+    let power = (1..4).find(|power| tenths(*power) < 10_240).unwrap_or(4);
+    let unit = ["KiB", "MiB", "GiB", "TiB"][power - 1];
+    format!("{}.{} {unit}", tenths(power) / 10, tenths(power) % 10)
 }
 
 /// For an optional field that only human-readable formats have. In others it takes no bytes.

@@ -14,13 +14,39 @@ fn is_hidden(c: char) -> bool {
         || matches!(u32::from(c), 0xfff9..=0xfffb | 0xe0000..=0xe0fff)
 }
 
-fn needs_escape_in_text(c: char) -> bool {
-    is_hidden(c) && !matches!(c, '\n' | '\t')
+/// Selects the hidden characters of a text, which it must be given in order. Persian, the scripts
+/// of India and emoji need their joiners, which follow a visible character beyond ASCII.
+fn hidden_in_order() -> impl FnMut(char) -> bool {
+    let mut can_join = false;
+    move |c| {
+        let is_joiner = can_join && matches!(c, '\u{200c}' | '\u{200d}');
+        can_join = !c.is_ascii() && !is_hidden(c);
+        is_hidden(c) && !is_joiner
+    }
+}
+
+fn escaped_in_text() -> impl FnMut(char) -> bool {
+    let mut is_hidden = hidden_in_order();
+    move |c| is_hidden(c) && !matches!(c, '\n' | '\t')
 }
 
 /// A whole key on one line. [`parse_key`] reverses this.
 pub fn key(bytes: &[u8]) -> String {
+    let mut is_hidden = hidden_in_order();
     escape(bytes, |c| is_hidden(c) || c == '\\')
+}
+
+/// Lines of JSON with the same meaning, and no hidden character.
+pub fn json(lines: &[u8]) -> String {
+    let (mut needs_escape, mut json) = (escaped_in_text(), String::new());
+    for c in String::from_utf8_lossy(lines).chars() {
+        if needs_escape(c) {
+            json.extend(c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+        } else {
+            json.push(c);
+        }
+    }
+    json
 }
 
 /// As [`key`], but shortened in the middle if it is long.
@@ -35,7 +61,7 @@ pub fn label(bytes: &[u8]) -> String {
 
 /// A value, with its line breaks, tabs and backslashes left as they are.
 pub fn text(bytes: &[u8]) -> String {
-    escape(bytes, needs_escape_in_text)
+    escape(bytes, escaped_in_text())
 }
 
 /// The start of a value.
@@ -46,7 +72,7 @@ pub fn preview(bytes: &[u8]) -> String {
 
 /// The value as a string, if a text area would show all of it and return it unchanged.
 pub fn editable_text(bytes: &[u8]) -> Option<&str> {
-    str::from_utf8(bytes).ok().filter(|text| !text.chars().any(needs_escape_in_text))
+    str::from_utf8(bytes).ok().filter(|text| !text.chars().any(escaped_in_text()))
 }
 
 /// The start of the UTF-8 character at `index`, or the length if `index` is beyond it.
@@ -117,6 +143,23 @@ mod tests {
     fn control_and_bidirectional_characters_are_escaped() {
         assert_eq!(key("é\u{202e}\n\\\u{200b}".as_bytes()), r"é\u{202e}\n\\\u{200b}");
         assert_eq!(text(b"a\r\n\\\xff"), "a\\r\n\\\\xFF");
+    }
+
+    #[test]
+    fn letters_of_any_script_stay_and_so_do_their_joiners() {
+        for word in ["café", "日本語", "می\u{200c}خواهم", "क्\u{200d}ष", "👩\u{200d}💻"]
+        {
+            assert_eq!(key(word.as_bytes()), word);
+        }
+        assert_eq!(key("ad\u{200d}min é\u{200d}\u{200d}".as_bytes()).matches('\\').count(), 2);
+    }
+
+    #[test]
+    fn json_keeps_its_meaning() {
+        let value = serde_json::json!({ "a\u{9b}": "é\u{202e}\u{e0041}\x7f\n" });
+        let shown = json(value.to_string().as_bytes());
+        assert!(!shown.chars().any(is_hidden));
+        assert_eq!(shown.parse::<serde_json::Value>().unwrap(), value);
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //!
 //! Any writer chooses those bytes, and an operator acts on what they seem to say. So both programs
 //! escape them, decode them and mask their secrets by the same rules. They also share what an undo
-//! knows about [`kubernetes`], and how it checks and reports its [`outcome`].
+//! knows about [`kubernetes`], how it checks and reports its [`outcome`], and how [`typed`] sizes,
+//! durations and times are read.
 
 pub mod escape;
 pub mod history;
@@ -11,4 +12,5 @@ pub mod outcome;
 mod protobuf;
 #[doc(hidden)]
 pub mod samples;
+pub mod typed;
 pub mod value;

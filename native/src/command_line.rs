@@ -24,6 +24,7 @@ use clap_complete::Shell;
 use raft_kv_cli::shared::{usage_message, write_manual};
 use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::config::{TXN_OPS_DEFAULT, Timing};
+use raft_kv_display::typed;
 use raft_kv_net::address::{Address, Addresses};
 use raft_kv_server::{BootstrapMode, HostPattern, NodeOptions};
 use retention::Bound;
@@ -137,12 +138,12 @@ struct Args {
     /// A follower that hears no leader for between MS and twice MS milliseconds starts an election
     /// (50 to 60000). Use about 10 times the round-trip time between nodes. Slow disks need no
     /// change [default: 300]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(50..=60_000))]
+    #[arg(long, value_name = "MS", value_parser = retention::millis(50..=60_000))]
     election_timeout: Option<u64>,
 
     /// Milliseconds between a leader's heartbeats, at least 5 and at most a third of the election
     /// timeout of every node [default: 50]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(5..=20_000))]
+    #[arg(long, value_name = "MS", value_parser = retention::millis(5..=20_000))]
     heartbeat_interval: Option<u64>,
 
     /// How much history to keep for watches and reads at earlier revisions: a duration (30s, 10m,
@@ -164,7 +165,7 @@ struct Args {
 
     /// The memory for caching values, such as 1GiB. Other values are read from the disk when they
     /// are needed [default: a tenth of the memory]
-    #[arg(long, value_name = "SIZE", value_parser = retention::parse_cache_size)]
+    #[arg(long, value_name = "SIZE", value_parser = typed::size)]
     cache_size: Option<u64>,
 
     /// The size of the keys and values, such as 2GiB, at which writes that add to them are
@@ -191,7 +192,7 @@ struct Args {
 
     /// How often an idle watch of the etcd API with progress_notify is told the revision, from
     /// 100ms to 24h [default: 5s]
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = typed::duration)]
     watch_progress_interval: Option<Duration>,
 
     /// The version that the etcd API reports, for clients that insist on a certain one. It does not
@@ -211,13 +212,15 @@ struct Args {
     /// Log requests that take at least MS milliseconds, at most one per second and without their
     /// keys or values. 0 turns this off
     #[arg(long, value_name = "MS", default_value_t = NodeOptions::SLOW_REQUEST_MS)]
+    #[arg(value_parser = retention::millis(0..=u32::MAX.into()))]
     slow_request: u64,
 
     /// Seconds between comparisons of the nodes' states; a node that differs from the majority
     /// stops serving. A large store is checked less often, to use about 1% of a core. 0 turns the
     /// checks off. The leader's value applies
-    #[arg(long, value_name = "SECS", default_value_t = NodeOptions::STATE_CHECK_SECONDS)]
-    state_check_interval: u32,
+    #[arg(long, value_name = "SECS", value_parser = |text: &str| typed::duration_in("s", text))]
+    #[arg(default_value = NodeOptions::STATE_CHECK_SECONDS.to_string())]
+    state_check_interval: Duration,
 
     /// Hash new passwords with bcrypt at this cost (4 to 14; etcd uses 10), so that they also work
     /// in etcd [default: Argon2id, or bcrypt in a cluster that came from etcd]
@@ -318,8 +321,10 @@ impl Args {
             self.heartbeat_interval.map_or(default.heartbeat_interval, Duration::from_millis);
         Timing {
             read_lease_drift_percent: self.lease_reads,
-            state_check_interval: Some(Duration::from_secs(self.state_check_interval.into()))
-                .filter(|interval| !interval.is_zero()),
+            state_check_interval: Some(
+                self.state_check_interval.min(Duration::from_secs(u32::MAX.into())),
+            )
+            .filter(|interval| !interval.is_zero()),
             ..Timing::new(election, heartbeat)
         }
     }

@@ -45,6 +45,7 @@ mod startup;
 #[cfg(target_os = "linux")]
 mod terminal;
 mod tls;
+mod typed_input;
 mod undo;
 mod undo_history;
 mod values;

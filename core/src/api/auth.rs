@@ -39,7 +39,7 @@ pub enum Caller {
         name: Name,
         /// The user's [password revision](crate::store::auth::User::password_revision) at the
         /// log-in. The caller is refused once that has changed, even while authentication is off.
-        /// `None` for a client certificate whose age does not count.
+        /// `None` for a client certificate of unknown age, which counts as old.
         password_revision: Option<u64>,
     },
     /// A client that was admitted only so that it can log in, and has not. It may do nothing, even
@@ -352,13 +352,15 @@ impl fmt::Display for Permission {
 
 /// Describes a range in words.
 pub(crate) fn describe(keys: &KeyRange) -> String {
-    let start = keys.start().escape_ascii();
+    let is_shown = |c: char| c.escape_debug().len() == 1 || c.is_alphabetic() || c == '\'';
+    let show = |key: &[u8]| text::escape(key, |c| !is_shown(c));
+    let start = show(keys.start());
     let is_prefix = keys.end() == KeyRange::Prefix(keys.start().clone()).end();
     match (keys, keys.end()) {
         (KeyRange::Key(_), _) => format!("key \"{start}\""),
         (_, None) if &keys.start()[..] <= FIRST_KEY => "all keys".to_owned(),
         _ if is_prefix => format!("prefix \"{start}\""),
         (_, None) => format!("keys from \"{start}\""),
-        (_, Some(end)) => format!("keys from \"{start}\" up to \"{}\"", end.escape_ascii()),
+        (_, Some(end)) => format!("keys from \"{start}\" up to \"{}\"", show(&end)),
     }
 }

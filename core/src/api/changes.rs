@@ -73,6 +73,21 @@ pub struct ChangePage {
 }
 
 impl Moment {
+    /// Checks that this moment, if it is a time, has not selected the empty store as its
+    /// `revision`. Going back there takes everything, and such a time is usually mistyped.
+    ///
+    /// # Errors
+    ///
+    /// A clause that says so.
+    pub fn check_written(self, revision: Revision) -> Result<(), String> {
+        match self {
+            Self::Time(_) if revision <= Revision(1) => {
+                Err("that time is before the first write".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Checks that this moment, if it is a time, is known to stand for the `revision` that it has
     /// selected. `times` are those of that revision and of the next.
     ///

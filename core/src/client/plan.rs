@@ -33,6 +33,7 @@ use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{Incarnation, LeaseId, Revision};
 use crate::request::{Request, Status, TxnLimits};
+use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -122,6 +123,9 @@ pub struct Header {
     /// Whether the keys may not stay unless the programs that manage them are stopped first.
     #[serde(default)]
     pub needs_safe_procedure: bool,
+    /// See [`Planner::origin`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<(Revision, UnixTime)>,
 }
 
 impl Header {
@@ -140,6 +144,7 @@ impl Header {
             includes_taken_addresses: selection.includes_taken_addresses,
             baseline: None,
             needs_safe_procedure: false,
+            origin: None,
         }
     }
 

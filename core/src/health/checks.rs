@@ -510,7 +510,7 @@ fn backup(state: &ClusterState, now: UnixTime) -> Finding {
     };
     let is_recent = |record: &BackupRecord| age(record) <= BACKUP_AGE_MAX;
     if let (Some(url), None) = (state.archive, continuous) {
-        let url = url.escape_debug();
+        let url = crate::text::shell::word(url);
         return Level::Warn.because(
             "The cluster is not archived",
             format!("no archiver has reported a backup to {url}"),

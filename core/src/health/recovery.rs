@@ -85,7 +85,7 @@ pub(super) fn no_cluster(state: &ClusterState) -> Finding {
         );
     }
     let (source, flag) = state.archive.map_or(("BACKUP", ""), |url| (url, " --empty"));
-    let source = source.escape_debug();
+    let source = crate::text::shell::word(source);
     let advice = format!(
         "if all nodes have lost their data, restore it with raft-cli restore {source} (without \
          TLS, stop each node and run raft-kv restore {source} --replace); otherwise add the node \

@@ -39,6 +39,7 @@ use crate::error::{BackupError, ErrorKind};
 use bucket::Bucket;
 use raft_kv_core::archive::Lineage;
 use raft_kv_core::id::Incarnation;
+use raft_kv_core::text::shell;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;
@@ -112,7 +113,8 @@ impl Archive {
             return Err(ErrorKind::Foreign.because(format!(
                 "{url} is the archive of another cluster, and nothing was written to it; give this \
                  cluster a URL of its own or, if it was meant to have the archived data, restore \
-                 it with raft-kv restore {url}"
+                 it with raft-kv restore {}",
+                shell::word(url)
             )));
         }
         Ok(())

@@ -1,7 +1,8 @@
 //! The errors of backup files and archives.
 
-#[cfg(feature = "archive")]
 use raft_kv_client::ClientError;
+#[cfg(feature = "archive")]
+use raft_kv_core::text::shell;
 use raft_kv_core::values::CorruptFile;
 use std::fmt;
 
@@ -55,7 +56,7 @@ pub fn advice_for_older_version(source: &str) -> String {
 impl BackupError {
     /// The error for a backup or an archive at `location` whose format is older than this build's.
     pub(crate) fn older_version(what: &str, location: &str) -> Self {
-        let advice = advice_for_older_version(&format!("--from {location}"));
+        let advice = advice_for_older_version(&format!("--from {}", shell::word(location)));
         ErrorKind::Unsupported.because(format!(
             "{what} {location} was written by an older version of raft-kv, and was left as it is; \
              {advice}"

@@ -207,8 +207,9 @@ pub fn print(backup: &Backup, format: Format) -> Result<(), BackupError> {
 }
 
 /// Verifies and decodes a backup file of either format. With `allows_no_checksum`, the database
-/// from etcd's data directory is accepted too. Standard input is copied to a temporary file first,
-/// because it is read twice. The large values of a large state go to a [`Scratch`] file.
+/// from etcd's data directory is accepted too. Standard input or a shell's `<(…)` is copied to a
+/// temporary file first, because it is read twice. The large values of a large state go to a
+/// [`Scratch`] file.
 ///
 /// # Errors
 /// The file is unreadable, corrupt, of another version, or not a backup.
@@ -218,17 +219,22 @@ pub fn read(
     progress: &Progress,
 ) -> Result<(Backup, Verified), BackupError> {
     let decode = || {
-        let mut file = if is_standard_stream(path) {
+        let copy = |source: &mut dyn io::Read| {
             let mut file = tempfile::tempfile()?;
-            io::copy(&mut io::stdin(), &mut file)?;
-            file
-        // Opening a FIFO would block, so check the type first.
-        } else if fs::metadata(path)?.is_file() {
-            File::open(path)?
-        } else {
-            return Err(FormatError::NotABackup);
+            io::copy(source, &mut file).map(|_| file)
         };
-        let scratch = Scratch::new((!is_standard_stream(path)).then(|| parent(path)));
+        let is_piped = is_standard_stream(path) || path.starts_with("/dev/fd");
+        let mut file = match is_piped {
+            true if is_standard_stream(path) => copy(&mut io::stdin())?,
+            true => copy(&mut File::open(path)?)?,
+            // Opening a named pipe would block, so check the type first.
+            false if fs::metadata(path)?.is_file() => File::open(path)?,
+            false => {
+                let kind = if path.is_dir() { "a directory" } else { "a pipe or a device" };
+                return Err(FormatError::NotABackup(Some(kind.to_owned())));
+            }
+        };
+        let scratch = Scratch::new((!is_piped).then(|| parent(path)));
         let (backup, checksum) = format::decode(&mut file, allows_no_checksum, scratch, progress)?;
         Ok((backup, Verified { bytes: file.metadata()?.len(), checksum }))
     };
@@ -264,9 +270,13 @@ fn read_error(path: &Path, error: &FormatError) -> BackupError {
     };
     kind.because(match error {
         FormatError::Older => return BackupError::older_version("backup", &path.to_string()),
-        FormatError::NotABackup => format!(
-            "{path} is not a raft-kv backup or a snapshot of etcd; give a file from raft-cli \
-             backup, raft-kv export or etcdctl snapshot save"
+        FormatError::NotABackup(Some(kind)) if kind.starts_with("compressed") => {
+            format!("{path} is {kind}; decompress it first")
+        }
+        FormatError::NotABackup(kind) => format!(
+            "{path} is {}not a raft-kv backup or a snapshot of etcd; give a file from raft-cli \
+             backup, raft-kv export or etcdctl snapshot save",
+            kind.as_ref().map_or_default(|kind| format!("{kind}, and "))
         ),
         FormatError::NoChecksum => format!(
             "{path} has no checksum, so it is a truncated snapshot or the database from etcd's \

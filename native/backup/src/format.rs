@@ -91,8 +91,8 @@ impl fmt::Display for Checksum {
 /// Why a file cannot be used as a backup.
 #[derive(Debug)]
 pub(crate) enum FormatError {
-    /// The file does not start like a backup.
-    NotABackup,
+    /// The file does not start like a backup. It may be of this other kind.
+    NotABackup(Option<String>),
     /// The file is a database of etcd without a checksum, or a truncated snapshot.
     NoChecksum,
     /// A page or a record of etcd's database is invalid, as described.
@@ -194,7 +194,12 @@ pub(crate) fn verify(
     let (format, has_checksum) = match raft_kv::expected_bytes(&header, actual) {
         Some(expected) if expected == actual => (Format::RaftKv, true),
         Some(expected) => return Err(FormatError::Length { actual, expected }),
-        None if !bbolt::has_magic(&header) => return Err(FormatError::NotABackup),
+        None if !bbolt::has_magic(&header) => {
+            let mut head = Vec::new();
+            file.rewind()?;
+            file.take(BLOCK_BYTES).read_to_end(&mut head)?;
+            return Err(FormatError::NotABackup(raft_kv_text::describe(&head)));
+        }
         None if actual % BLOCK_BYTES == CHECKSUM_BYTES as u64 => (Format::Etcd, true),
         None if actual % BLOCK_BYTES != 0 => {
             return Err(FormatError::Corrupt("it is truncated".to_owned()));

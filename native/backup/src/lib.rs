@@ -41,6 +41,6 @@ pub use error::{BackupError, ErrorKind, advice_for_older_version};
 pub use etcd_directory::{EtcdDirectory, EtcdMember};
 pub use format::{Checksum, Chunk, Chunks, Format};
 pub use newer::NewerWrites;
-pub use progress::{Progress, Size};
+pub use progress::Progress;
 pub use restore::{NewCluster, numbered_members};
 pub use scratch::Scratch;

@@ -38,7 +38,7 @@ impl Progress {
 
     /// Reports that `step` has processed `done` of `total` bytes.
     pub fn bytes(&self, step: &str, done: u64, total: u64) {
-        self.show(step, done, total, Size(total));
+        self.show(step, done, total, raft_kv_core::text::size(total));
     }
 
     /// Reports that `step` has processed `done` of `total` items.
@@ -79,20 +79,5 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         self.erase();
-    }
-}
-
-/// A number of bytes, displayed in KiB, MiB or GiB.
-#[derive(Clone, Copy, Debug)]
-pub struct Size(pub u64);
-
-impl fmt::Display for Size {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (shift, unit) = match self.0.max(1).ilog2() {
-            30.. => (30, "GiB"),
-            20.. => (20, "MiB"),
-            _ => (10, "KiB"),
-        };
-        write!(f, "{:.1} {unit}", self.0 as f64 / f64::from(1 << shift))
     }
 }

@@ -338,7 +338,8 @@ impl NewPassword {
 
 fn first_line() -> Result<Secret, CliError> {
     let mut line = String::new();
-    let length = io::stdin().lock().take(PASSWORD_BYTES_MAX + 1).read_line(&mut line);
+    let text = raft_kv_text::decoder(io::stdin()).take(PASSWORD_BYTES_MAX + 1);
+    let length = io::BufReader::new(text).read_line(&mut line);
     match length {
         Ok(length) if length as u64 <= PASSWORD_BYTES_MAX => {
             Ok(Secret::new(line.trim_end_matches(['\r', '\n'])))

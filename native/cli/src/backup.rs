@@ -8,11 +8,12 @@ use super::shared::{EXIT_OTHER, backup_exit_code};
 use clap::Args;
 use raft_kv_backup::archive::{Archive, Event, FollowOptions, Keys, Recipient, Saved, is_url};
 use raft_kv_backup::file::{PartialBackup, Verified};
-use raft_kv_backup::{BackupError, ErrorKind, Progress, Size};
+use raft_kv_backup::{BackupError, ErrorKind, Progress};
 use raft_kv_client::{CertificatePaths, Client, ClientError, ConnectOptions};
 use raft_kv_core::api::BackupRecord;
 use raft_kv_core::archive::Point;
 use raft_kv_core::error::Error;
+use raft_kv_core::text::size;
 use raft_kv_net::clock::{format_time, wall_time};
 use raft_kv_net::tls::Connector;
 use serde_json::json;
@@ -71,9 +72,9 @@ pub(super) struct BackupArgs {
     health_listen: Option<String>,
 }
 
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    let duration = humantime::parse_duration(text).ok().filter(|it| it.as_secs() > 0);
-    duration.ok_or("expected a duration of at least a second, such as 90m or 30d")
+fn duration(text: &str) -> Result<Duration, String> {
+    let duration = Some(raft_kv_display::typed::duration(text)?).filter(|it| it.as_secs() > 0);
+    duration.ok_or("expected a duration of at least a second, such as 90m or 30d".to_owned())
 }
 
 pub(super) async fn run(
@@ -145,7 +146,7 @@ pub(super) async fn run(
         ));
     }
     let name = if is_piped { "standard output".into() } else { destination.to_string_lossy() };
-    let text = format!("OK (saved revision {revision} to {name}, {})", Size(bytes));
+    let text = format!("OK (saved revision {revision} to {name}, {})", size(bytes));
     if is_piped {
         output.info(&text);
         return Ok(());

@@ -41,7 +41,7 @@ pub(super) struct Bench {
     keys: u64,
     /// Value size in bytes
     #[arg(long, value_name = "N", default_value_t = 256)]
-    #[arg(value_parser = clap::value_parser!(u64).range(..=1 << 20))]
+    #[arg(value_parser = value_bytes)]
     value_bytes: u64,
     /// Length of the measurement, after a one-second warm-up
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = seconds)]
@@ -55,6 +55,11 @@ pub(super) struct Bench {
     /// Skip writing every key before a workload with reads
     #[arg(long)]
     no_fill: bool,
+}
+
+fn value_bytes(text: &str) -> Result<u64, String> {
+    let bytes = Some(raft_kv_display::typed::size(text)?).filter(|bytes| *bytes <= 1 << 20);
+    bytes.ok_or("expected a size of at most 1MiB".to_owned())
 }
 
 fn one_to(max: u64) -> clap::builder::RangedU64ValueParser<u64> {

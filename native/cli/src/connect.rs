@@ -23,9 +23,18 @@ impl FromStr for Endpoints {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bare = text.split(',').map(|it| match it.trim().split_once("://") {
-            Some(("http" | "https", address)) => address.trim_end_matches('/'),
-            _ => it,
+        let text = text.to_ascii_lowercase();
+        let bare = text.split(',').map(|endpoint| {
+            let address = match endpoint.trim().split_once("://") {
+                Some(("http" | "https", address)) => address.trim_end_matches('/'),
+                _ => endpoint.trim(),
+            };
+            // As for etcdctl, the address to which a node binds means this machine.
+            match address.rsplit_once(':') {
+                Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),
+                Some(("[::]", port)) => format!("[::1]:{port}"),
+                _ => address.to_owned(),
+            }
         });
         let Addresses(addresses) = bare.collect::<Vec<_>>().join(",").parse()?;
         Ok(Self { addresses, requires_tls: text.contains("https://") })

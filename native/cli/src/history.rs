@@ -14,6 +14,7 @@ use raft_kv_core::client::plan::{Filter, Selection, Step};
 use raft_kv_core::error::AuthError;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::TxnLimits;
+use raft_kv_core::text::shell;
 use raft_kv_core::time::UnixTime;
 use raft_kv_display::history::{Row, Rows, detail, revisions};
 use raft_kv_display::kubernetes;
@@ -366,31 +367,30 @@ async fn read_versions(
 /// revisions of a row.
 struct UndoFlags {
     source: String,
-    /// `None` for both a key and wider patterns, which `undo` cannot combine.
+    /// `None` for a single key, which needs no summary.
     filter: Option<String>,
 }
 
 impl UndoFlags {
     fn new(keys: &KeyRange, filter: &Filter, source: &SourceArgs) -> Self {
-        let flag = |name: &str, value: &[u8]| format!(" --{name} {}", quote(value));
         let Filter { patterns, excluded, namespace, user, .. } = filter;
-        let is_implied = filter.prefix().starts_with(keys.start());
-        let prefix = (!is_implied).then(|| Bytes::from([keys.start(), &b"*"[..]].concat()));
-        let flags = (patterns.iter().chain(&prefix).map(|it| flag("match", it)))
+        let under = Some(keys.start()).filter(|start| !filter.prefix().starts_with(start));
+        let flags = (under.iter().map(|it| flag("under", it)))
+            .chain(patterns.iter().map(|it| flag("match", it)))
             .chain(excluded.iter().map(|it| flag("exclude", it)))
             .chain(namespace.iter().map(|namespace| flag("namespace", &namespace.name)))
             .chain(user.iter().map(|it| flag("by", it.as_bytes())));
-        let is_exact = matches!(keys, KeyRange::Prefix(_)) && (is_implied || patterns.is_empty());
-        Self { source: source.flags(flag), filter: is_exact.then(|| flags.collect()) }
+        let is_prefix = matches!(keys, KeyRange::Prefix(_));
+        Self { source: source.flags(flag), filter: is_prefix.then(|| flags.collect()) }
     }
 }
 
 fn print_row(row: &Row, flags: &UndoFlags, output: &Output) -> io::Result<()> {
     let (revisions, title) = (revisions(&[(row.first, row.last)]), row.title(b""));
-    let undo = |which| Some(format!("raft-cli undo {revisions} {which}{}", flags.source));
+    let undo = |which| Some(format!("raft-cli undo {revisions}{which}{}", flags.source));
     let detail = match (&row.namespace, &flags.filter) {
-        (Some(name), _) => undo(format!("--namespace {}", quote(name))),
-        (_, Some(filter)) if row.first < row.last => undo(format!("--deletes{filter}")),
+        (Some(name), _) if !name.contains(&0) => undo(flag("namespace", name)),
+        (_, Some(filter)) if row.first < row.last => undo(format!(" --deletes{filter}")),
         _ if row.removes_namespace() => Some("its deletion may have begun earlier".to_owned()),
         _ => row.detail.clone(),
     };
@@ -407,10 +407,10 @@ fn print_row(row: &Row, flags: &UndoFlags, output: &Output) -> io::Result<()> {
     output.line(&stamp_as_json(object, &row.stamp), &text)
 }
 
-/// One word for a shell. A writer chooses it, and an operator may paste it.
-fn quote(word: &[u8]) -> String {
-    let is_safe = word.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
-    if is_safe { escape(word) } else { format!("'{}'", escape(word).replace('\'', r"'\''")) }
+/// A flag with its value, after a blank. A writer may choose the value, and an operator pastes it.
+fn flag(name: &str, value: &[u8]) -> String {
+    let separator = if value.starts_with(b"-") { '=' } else { ' ' };
+    format!(" --{name}{separator}{}", shell::word(value))
 }
 
 /// The time and the user, with a tab between them.

@@ -9,8 +9,9 @@ use super::shared::LossArgs;
 use clap::Args;
 use etcd::{Etcd, EtcdArgs};
 use raft_kv_backup::file::{PartialBackup, Verified};
-use raft_kv_backup::{Progress, Size, Summary};
+use raft_kv_backup::{Progress, Summary};
 use raft_kv_client::Login;
+use raft_kv_core::text::size;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -88,7 +89,7 @@ pub(super) async fn run(
         "bytes": bytes,
         "checksum": checksum.to_string(),
     });
-    let (path, size) = (args.file.display(), Size(bytes));
+    let (path, size) = (args.file.display(), size(bytes));
     let text = format!(
         "OK (saved {keys} keys, {leases} leases and {users} users at revision {revision} to \
          {path}, {size})"

@@ -1,7 +1,7 @@
 //! `raft-cli set`, `get`, `delete` and `compact`.
 
 use super::error::CliError;
-use super::output::{Output, count_keys};
+use super::output::{Output, count_keys, escape, warn};
 use raft_kv_client::{Client, ClientError, Deleted, Scan, Written};
 use raft_kv_core::api::{Condition, KeyRange, Put, Range, Write};
 use raft_kv_core::bytes::Bytes;
@@ -48,6 +48,26 @@ pub(super) async fn set_with_lease(
     Ok(output.line(&value, &format!("OK (committed with lease {lease}{expiry})"))?)
 }
 
+/// Warns if `key` looks like a folder, and other keys start with it.
+pub(super) async fn suggest_prefix(
+    client: &Client,
+    key: &Bytes,
+    consistency: Consistency,
+    output: &Output,
+) {
+    if !key.ends_with(b"/") || output.json {
+        return;
+    }
+    let mut scan = Scan::new(KeyRange::Prefix(key.clone()));
+    (scan.limit, scan.keys_only, scan.consistency) = (2, true, consistency);
+    if let Ok(Some(items)) = scan.next_page(client).await
+        && items.iter().any(|item| item.key != *key)
+    {
+        let key = escape(key);
+        warn(&format!("this means only the key {key} itself; for the keys under it, add --prefix"));
+    }
+}
+
 pub(super) async fn get(
     client: &Client,
     key: Bytes,
@@ -55,10 +75,13 @@ pub(super) async fn get(
     consistency: Consistency,
     output: &Output,
 ) -> Result<(), CliError> {
-    let mut scan = Scan::new(KeyRange::Key(key));
+    let mut scan = Scan::new(KeyRange::Key(key.clone()));
     (scan.revision, scan.consistency) = (revision, consistency);
     let item = scan.next_page(client).await?.and_then(|mut items| items.pop());
-    let item = item.ok_or(ClientError::Api(Error::NotFound))?;
+    let Some(item) = item else {
+        suggest_prefix(client, &key, consistency, output).await;
+        return Err(ClientError::Api(Error::NotFound).into());
+    };
     Ok(output.item(&item, client.served_by())?)
 }
 
@@ -68,6 +91,9 @@ pub(super) async fn delete(
     dry_run: bool,
     output: &Output,
 ) -> Result<(), CliError> {
+    if let KeyRange::Key(key) = &keys {
+        suggest_prefix(client, key, Consistency::Local, output).await;
+    }
     if dry_run {
         let found = client.range(Range { count_only: true, ..Range::new(keys) }).await?;
         let value = json!({ "revision": found.revision, "would_delete": found.count });

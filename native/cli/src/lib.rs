@@ -59,7 +59,6 @@ use error::CliError;
 use output::Output;
 use raft_kv_client::{Client, ConnectOptions, Scan};
 use raft_kv_core::api::{Condition, KeyRange, Put, Write};
-use raft_kv_core::config::REQUEST_BYTES_CEILING;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::Consistency;
 pub use raft_kv_net::page::Page;
@@ -68,7 +67,7 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use survey::Survey;
-use values::{bytes, read_stdin};
+use values::{bytes, read_value};
 
 /// What this repository's tests and fuzz targets need. It may change in any release.
 #[doc(hidden)]
@@ -148,7 +147,7 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         Command::Set { key, value, stdin, ttl, lease, condition } => {
             let (key, condition) = (bytes(key), condition.into_condition());
             let value = match value {
-                _ if stdin => read_stdin(REQUEST_BYTES_CEILING)?.into(),
+                _ if stdin => read_value()?,
                 value => bytes(value.unwrap_or_default()),
             };
             if ttl.is_none() && lease.is_none() {

@@ -1,4 +1,7 @@
 //! Text and JSON output of `raft-cli`.
+//!
+//! Keys, values and names come from other users. Everything that a command prints passes through
+//! here, and has its hidden characters escaped before it reaches a terminal.
 
 pub(super) use raft_kv_core::text::size;
 pub(super) use raft_kv_display::escape::key as escape;
@@ -8,10 +11,13 @@ use super::error::exit_code;
 use raft_kv_client::ClientError;
 use raft_kv_core::api::{Item, ReplicaCount};
 use raft_kv_core::id::{NodeId, Revision};
+use raft_kv_display::escape;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
+use std::sync::LazyLock;
+use unicode_width::UnicodeWidthStr as _;
 
 /// The output format, from `--json` and `--raw`.
 pub(super) struct Output {
@@ -20,12 +26,34 @@ pub(super) struct Output {
 }
 
 /// Writes to standard output. Unlike `println!`, does not panic if the pipe is closed.
-pub(super) fn print(
-    write: impl FnOnce(&mut BufWriter<StdoutLock<'_>>) -> io::Result<()>,
+pub(super) fn print(write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> io::Result<()> {
+    print_with(escape::text, write)
+}
+
+/// The same with another way to make the bytes safe `for_terminal`.
+fn print_with(
+    for_terminal: fn(&[u8]) -> String,
+    write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut out = BufWriter::new(io::stdout().lock());
-    write(&mut out)?;
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+    let mut bytes = Vec::new();
+    write(&mut bytes)?;
+    if *IS_TERMINAL { print_raw(for_terminal(&bytes).as_bytes()) } else { print_raw(&bytes) }
+}
+
+fn print_raw(bytes: &[u8]) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    out.write_all(bytes)?;
     out.flush()
+}
+
+/// Prints a line to standard error.
+pub(super) fn remark(line: &str) {
+    let _ = writeln!(io::stderr(), "{}", escape::text(line.as_bytes()));
+}
+
+fn remark_json(object: &Value) {
+    remark(&escape::json(object.to_string().as_bytes()));
 }
 
 /// Prints `rows` under the names of their `columns`. The first `text_columns` are aligned to the
@@ -35,13 +63,14 @@ pub(super) fn print_table<const N: usize>(
     text_columns: usize,
     rows: impl Iterator<Item = [String; N]>,
 ) -> io::Result<()> {
+    let rows = rows.map(|row| row.map(|cell| escape::text(cell.as_bytes())));
     let lines: Vec<_> = [columns.map(String::from)].into_iter().chain(rows).collect();
     let widths: [usize; N] = std::array::from_fn(|column| {
-        lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0)
+        lines.iter().map(|line| line[column].width()).max().unwrap_or(0)
     });
     let pad = |(column, cell): (usize, &String)| {
         // A format cannot pad to more than 65,535 characters.
-        let padding = " ".repeat(widths[column] - cell.chars().count());
+        let padding = " ".repeat(widths[column] - cell.width());
         if column < text_columns { format!("{cell}{padding}") } else { format!("{padding}{cell}") }
     };
     let mut padded = lines.iter().map(|line| line.iter().enumerate().map(pad).collect::<Vec<_>>());
@@ -51,7 +80,7 @@ pub(super) fn print_table<const N: usize>(
 impl Output {
     /// Prints `value` as one line of JSON.
     pub(super) fn json(&self, value: &impl Serialize) -> io::Result<()> {
-        print(|out| {
+        print_with(escape::json, |out| {
             serde_json::to_writer(&mut *out, value)?;
             writeln!(out)
         })
@@ -102,7 +131,7 @@ impl Output {
         }
         let value = item.value.as_deref().unwrap_or_default();
         if self.raw {
-            return print(|out| out.write_all(value));
+            return print_raw(value);
         }
         let from = match served_by {
             Some((index, node)) if index > 0 => format!(" (from node {node})"),
@@ -119,14 +148,14 @@ impl Output {
             writeln!(out)
         })?;
         if !from.is_empty() {
-            let _ = writeln!(io::stderr(), "{from}");
+            remark(&from);
         }
         Ok(())
     }
 
     /// Prints one line per item.
     pub(super) fn page(&self, items: &[Item]) -> io::Result<()> {
-        print(|out| {
+        print_with(escape::json, |out| {
             for item in items {
                 if self.json {
                     serde_json::to_writer(&mut *out, item)?;
@@ -145,7 +174,7 @@ impl Output {
     /// Prints an informational line to standard error, except with `--json`.
     pub(super) fn info(&self, line: &str) {
         if !self.json {
-            let _ = writeln!(io::stderr(), "{line}");
+            remark(line);
         }
     }
 
@@ -167,17 +196,17 @@ impl Output {
         .unwrap_or_else(|| json!({}));
         object["code"] = failure.code().into();
         object["message"] = failure.to_string().into();
-        let _ = writeln!(io::stderr(), "{object}");
+        remark_json(&object);
         ExitCode::from(code)
     }
 
     /// Prints an error and returns `exit_code`.
     pub(super) fn error(&self, code: &str, message: &str, exit_code: u8) -> ExitCode {
-        let _ = if self.json {
-            writeln!(io::stderr(), "{}", json!({ "code": code, "message": message }))
+        if self.json {
+            remark_json(&json!({ "code": code, "message": message }));
         } else {
-            writeln!(io::stderr(), "error: {message}")
-        };
+            remark(&format!("error: {message}"));
+        }
         ExitCode::from(exit_code)
     }
 }
@@ -203,5 +232,5 @@ pub(super) fn event_name(item: &Item) -> &'static str {
 
 /// Prints a warning to standard error, even with `--json`.
 pub(super) fn warn(message: &str) {
-    let _ = writeln!(io::stderr(), "warning: {message}");
+    remark(&format!("warning: {message}"));
 }

@@ -2,7 +2,7 @@
 
 use super::error::CliError;
 use super::furthest::{Furthest, compacted_at};
-use super::output::{escape, warn};
+use super::output::warn;
 use super::shared::{ArchiveArgs, EXIT_OTHER};
 use super::survey::Survey;
 use clap::Args;
@@ -16,6 +16,8 @@ use raft_kv_core::config::Limits;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Reply, Request, Response, Status, TxnLimits};
 use raft_kv_core::store::{Store, WorkBudget};
+use raft_kv_core::text::shell;
+use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;
 
 /// The step that the progress line names.
@@ -69,12 +71,15 @@ pub(super) struct Past<'a> {
     obstacle: Option<String>,
     /// The state of the last moment that was resolved, if it comes from the archive.
     state: Option<Store>,
+    /// The times that were resolved, and their revisions.
+    pub(super) times: Vec<(UnixTime, Revision)>,
 }
 
 impl<'a> Past<'a> {
     pub(super) fn new(client: &'a Client, args: SourceArgs, progress: Progress) -> Self {
         let nodes = Furthest::new(client);
-        Self { client, nodes, progress, args, archive: None, obstacle: None, state: None }
+        let (archive, obstacle, state, times) = Default::default();
+        Self { client, nodes, progress, args, archive, obstacle, state, times }
     }
 
     /// Lets a command that writes nothing read `--from` although the cluster is lost.
@@ -128,6 +133,20 @@ impl<'a> Past<'a> {
         keys: &KeyRange,
         moment: Moment,
     ) -> Result<Revision, CliError> {
+        let revision = self.look_up(keys, moment).await?;
+        if let Moment::Time(time) = moment {
+            self.times.push((time, revision));
+        }
+        Ok(revision)
+    }
+
+    /// The revision and the time of the state that has come from the archive, if one has.
+    pub(super) fn origin(&self) -> Option<(Revision, UnixTime)> {
+        let store = self.state.as_ref()?;
+        Some((store.revision(), store.time_of(store.revision()).known()?))
+    }
+
+    async fn look_up(&mut self, keys: &KeyRange, moment: Moment) -> Result<Revision, CliError> {
         let read = |moment| Read::Changes(ChangeQuery::resolving(keys, moment));
         let exact = |page: ChangePage| {
             let advise = |reason| refusal(format!("{reason}; give a revision instead"));
@@ -258,7 +277,7 @@ impl<'a> Past<'a> {
                 let (name, end) = (changes.timeline(), changes.end());
                 warn(&format!("timeline {name} need not be this cluster's, and ends at {end}"));
             }
-            Ok((escape(url.as_bytes()), archive, changes))
+            Ok((shell::word(&url), archive, changes))
         };
         match opened.await {
             Ok(archive) => self.archive = Some(archive),
@@ -299,7 +318,7 @@ pub(super) async fn respond(client: &Client, request: Request) -> Result<Respons
     }
 }
 
-fn refusal(message: String) -> CliError {
+pub(super) fn refusal(message: String) -> CliError {
     CliError::Other { code: "not_restorable", message, exit_code: EXIT_OTHER }
 }
 

@@ -5,7 +5,8 @@ use raft_kv_backup::{Backup, BackupError, ErrorKind};
 use raft_kv_core::api::Moment;
 use raft_kv_core::id::{ClusterId, Revision};
 use raft_kv_core::time::UnixTime;
-use raft_kv_net::clock::{format_time, parse_time, wall_time};
+use raft_kv_display::{escape, typed};
+use raft_kv_net::clock::{format_time, wall_time};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -32,7 +33,7 @@ pub fn backup_exit_code(error: &BackupError) -> u8 {
 
 /// Condenses clap's error into one line, with clap's tip or a pointer to `program --help`.
 pub fn usage_message(error: &clap::Error, program: &str) -> String {
-    let text = error.to_string();
+    let text = escape::text(error.to_string().as_bytes());
     let mut paragraphs = text.split("\n\n").map(str::trim);
     let problem = paragraphs.next().unwrap_or_default().trim_start_matches("error: ");
     let problem = problem.split_whitespace().collect::<Vec<&str>>().join(" ");
@@ -76,8 +77,8 @@ pub struct MomentArgs {
     #[arg(long, alias = "rev", value_name = "R")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
-    /// The state at this time: RFC 3339, such as 2027-03-01T14:05:00Z, or a duration before now,
-    /// such as 10m
+    /// The state at this time: one with its zone, such as 2027-03-01T14:05:00Z, or a duration
+    /// before now, such as 10m
     #[arg(long, value_name = "T", value_parser = parse_time)]
     time: Option<UnixTime>,
 }
@@ -97,9 +98,15 @@ impl ArchiveArgs {
     pub fn open(&self, url: &str) -> Result<Archive, BackupError> {
         let archive = Archive::open(url, Keys::for_reading(self.identity.as_deref())?)?;
         Ok(archive.retrying(|error| {
+            let error = escape::text(error.to_string().as_bytes());
             let _ = writeln!(io::stderr(), "warning: retrying for 5 minutes: {error}");
         }))
     }
+}
+
+/// Parses a time, or a duration before now.
+pub(crate) fn parse_time(text: &str) -> Result<UnixTime, String> {
+    typed::time(text, wall_time(), &typed::system_zones)
 }
 
 /// Formats a time with its age, such as `2027-03-01T14:05:00.000Z, 2m 5s ago`.

@@ -35,7 +35,7 @@ pub(super) async fn run(
         print_table(&survey)?;
     }
     if let Some(problem) = problem.filter(|_| !is_outage) {
-        let _ = writeln!(io::stderr(), "  {problem}");
+        super::output::remark(&format!("  {problem}"));
     }
     survey.require_response()
 }

@@ -2,7 +2,7 @@
 
 use super::error::CliError;
 use super::output::{Output, escape, print};
-use super::values::read_stdin;
+use super::values::read_text;
 use raft_kv_client::Client;
 use raft_kv_core::api::{Item, Op, OpResult, Txn, TxnResult};
 use raft_kv_core::wire::CLIENT_FRAME_BYTES_CEILING;
@@ -40,14 +40,14 @@ pub(super) async fn run(
     allow_delete_all: bool,
     output: &Output,
 ) -> Result<(), CliError> {
-    let input = read_stdin(CLIENT_FRAME_BYTES_CEILING)?;
-    if input.len() > CLIENT_FRAME_BYTES_CEILING {
-        let message =
-            format!("the input exceeds {CLIENT_FRAME_BYTES_CEILING} bytes; send less data");
-        return Err(CliError::Other { code: "too_large", message, exit_code: 8 });
-    }
-    let txn: Txn = serde_json::from_slice(&input).map_err(|error| {
-        let problem = escape(error.to_string().as_bytes());
+    let input = read_text(CLIENT_FRAME_BYTES_CEILING)?;
+    let txn: Txn = serde_json::from_str(&input).map_err(|error| {
+        let line = input.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+        let found = line.get(error.column().saturating_sub(1)..).and_then(|it| it.chars().next());
+        let found = found.filter(|c| error.is_syntax() && !c.is_ascii_graphic());
+        let found =
+            found.map_or_default(|c| format!(", which has the character {}", c.escape_unicode()));
+        let problem = escape(error.to_string().as_bytes()) + &found;
         CliError::usage(format!("invalid transaction ({problem}); see raft-cli txn --help"))
     })?;
     if deletes_all(&txn) && !allow_delete_all {

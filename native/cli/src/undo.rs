@@ -5,10 +5,11 @@ mod file;
 
 use super::error::CliError;
 use super::history::{FilterArgs, StateArgs, advise_narrowing, key_as_json, last_change};
-use super::output::{Output, count_keys, escape, warn};
-use super::past::{Past, SourceArgs, respond};
+use super::output::{Output, count_keys, escape, remark, warn};
+use super::past::{Past, SourceArgs, refusal, respond};
 use super::question::ask;
-use super::shared::{EXIT_IDENTITY, EXIT_OTHER};
+use super::shared::{EXIT_IDENTITY, EXIT_OTHER, parse_time, time_and_age};
+use super::values;
 use clap::Args;
 use execution::Execution;
 use file::{Draft, PlanFile};
@@ -20,13 +21,14 @@ use raft_kv_core::client::plan::{Action, Goal, Header, Journal, Selection, Skip,
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::request::Status;
+use raft_kv_core::text::shell;
 use raft_kv_core::time::UnixTime;
 use raft_kv_display::history::revisions;
 use raft_kv_display::kubernetes::Review;
 use raft_kv_display::outcome::Outcome;
-use raft_kv_net::clock::parse_time;
 use serde_json::json;
-use std::io::{self, Write as _};
+use std::ffi::OsString;
+use std::io;
 use std::path::PathBuf;
 
 pub(super) const UNDO_EXAMPLES: &str = "\
@@ -54,17 +56,20 @@ and the saved plan are as for that command.";
 #[derive(Args, Debug)]
 pub(super) struct UndoArgs {
     /// A revision, FIRST..LAST with both included, or FIRST.. until now. Either end can be a time:
-    /// RFC 3339, or a duration before now, such as 10m. Several revisions and ranges take commas
-    #[arg(value_name = "REVISION[..REVISION]", value_parser = parse_span)]
-    #[arg(required_unless_present = "resume", value_delimiter = ',')]
-    span: Vec<(Moment, Option<Moment>)>,
+    /// one with its zone, or a duration such as 10m. Several revisions and ranges take commas
+    #[arg(value_name = "REVISION[..REVISION]", value_parser = parse_spans)]
+    #[arg(required_unless_present = "resume")]
+    span: Vec<Spans>,
+    /// Only keys that start with exactly this text
+    #[arg(long, value_name = "PREFIX", help_heading = "Filters")]
+    under: Option<OsString>,
     /// Put keys back even if they have later changes. With --resume, create the missing keys even
     /// if the history since the preview is gone
     #[arg(long)]
     overwrite: bool,
     /// Finish the saved plan of an undo or a revert
     #[arg(long, value_name = "FILE")]
-    #[arg(conflicts_with_all = ["span", "leased", "conflicting_services"])]
+    #[arg(conflicts_with_all = ["span", "under", "leased", "conflicting_services"])]
     #[arg(conflicts_with_all = ["KeyFilterArgs", "by", "deletes"])]
     resume: Option<PathBuf>,
     #[command(flatten)]
@@ -105,6 +110,16 @@ struct PlanArgs {
     plan_dir: Option<PathBuf>,
 }
 
+/// The ranges of one argument.
+#[derive(Clone, Debug)]
+struct Spans(Vec<(Moment, Option<Moment>)>);
+
+/// A comma separates ranges, unless it is part of a time.
+fn parse_spans(text: &str) -> Result<Spans, String> {
+    let whole = parse_span(text).map(|span| vec![span]);
+    whole.or_else(|_| text.split(',').map(str::trim).map(parse_span).collect()).map(Spans)
+}
+
 /// Returns the moment before the first change, and that after the last.
 fn parse_span(text: &str) -> Result<(Moment, Option<Moment>), String> {
     let parse = |text: &str, before: u64| match text.parse::<u64>() {
@@ -123,15 +138,19 @@ fn parse_span(text: &str) -> Result<(Moment, Option<Moment>), String> {
 }
 
 pub(super) async fn undo(args: UndoArgs, client: &Client, output: &Output) -> Result<(), CliError> {
-    let UndoArgs { span, overwrite, resume, plan, filter, source } = args;
-    let run = Run { overwrites: overwrite, ..Run::new(plan, client, output).await? };
+    let UndoArgs { span, under, overwrite, resume, plan, filter, source } = args;
+    let mut run = Run { overwrites: overwrite, ..Run::new(plan, client, output).await? };
     if let Some(path) = resume {
         return run.finish(PlanFile::open(&path, run.status.txn_limits, run.args.yes)?).await;
     }
-    let command = format!("{:?}", (&span, overwrite, &filter, &source));
+    let span = Vec::from_iter(span.into_iter().flat_map(|Spans(spans)| spans));
+    let command = format!("{:?}", (&span, &under, overwrite, &filter, &source));
     let mut filter = filter.filter();
+    // Patterns may narrow the prefix further. If they lie elsewhere, they match nothing in it.
+    let under = values::bytes(under.unwrap_or_default());
+    let prefix = Some(filter.prefix()).filter(|it| it.starts_with(&under)).unwrap_or(under);
     let select = async |past: &mut Past<'_>| {
-        let keys = KeyRange::Prefix(filter.prefix());
+        let keys = KeyRange::Prefix(prefix);
         let mut resolve = async |moment| match moment {
             Moment::Revision(revision) => Ok(revision),
             time => past.resolve(&keys, time).await,
@@ -159,7 +178,7 @@ pub(super) async fn revert(
     client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
-    let run = Run::new(plan, client, output).await?;
+    let mut run = Run::new(plan, client, output).await?;
     let select = async |past: &mut Past<'_>| state.select(past).await;
     let plan = run.plan(&format!("{state:?}"), state.source.clone(), select).await?;
     if plan.as_ref().is_none_or(|plan| plan.header.steps == 0) {
@@ -182,6 +201,8 @@ struct Run<'a> {
     status: Status,
     /// Whether the operator accepts that later changes are lost.
     overwrites: bool,
+    /// The times that the operator has given, and their revisions.
+    times: Vec<(UnixTime, Revision)>,
 }
 
 impl<'a> Run<'a> {
@@ -189,13 +210,13 @@ impl<'a> Run<'a> {
         // Any node has a status, but only one of a working cluster answers a read.
         let _ = respond(client, Read::Lease { id: LeaseId(1), keys: false }.into()).await?;
         let status = client.call(Request::Status).await?;
-        Ok(Self { args, client, output, status, overwrites: false })
+        Ok(Self { args, client, output, status, overwrites: false, times: Vec::new() })
     }
 
     /// Makes the plan, unless the same `command` has left an unfinished one. Returns `None` if the
     /// selection matches nothing.
     async fn plan(
-        &self,
+        &mut self,
         command: &str,
         source: SourceArgs,
         select: impl AsyncFnOnce(&mut Past<'_>) -> Result<Selection, CliError>,
@@ -214,7 +235,7 @@ impl<'a> Run<'a> {
             return Ok(Some(plan));
         }
         for other in file::unfinished(&dir, cluster) {
-            let other = other.display();
+            let other = shell::path(other);
             warn(&format!(
                 "a plan is unfinished; run raft-cli undo --resume {other}, or delete it"
             ));
@@ -225,7 +246,14 @@ impl<'a> Run<'a> {
             includes_taken_addresses: conflicting_services,
             ..select(&mut past).await?
         };
-        let mut header = Header::new(cluster, &selection);
+        self.times = std::mem::take(&mut past.times);
+        for &(time, revision) in &self.times {
+            Moment::Time(time).check_written(revision).map_err(|reason| {
+                let advice = "check its date and its unit, or give a revision";
+                refusal(format!("cannot go back to {}: {reason}; {advice}", time_and_age(time)))
+            })?;
+        }
+        let mut header = Header { origin: past.origin(), ..Header::new(cluster, &selection) };
         let mut draft = Draft::new(path, limits);
         let mut review = Review::default();
         let add_part = |part: Vec<Step>| {
@@ -236,6 +264,7 @@ impl<'a> Run<'a> {
         };
         let planner = past.plan(selection.clone(), limits, add_part).await?;
         header.baseline = Some(planner.baseline().clone());
+        header.origin = planner.origin().or(header.origin);
         if !planner.has_matched() && !self.reverts_existing_key(&selection).await? {
             return Ok(None);
         }
@@ -307,7 +336,15 @@ impl<'a> Run<'a> {
                 lines.push(format!("{}\t... and {rest} more; --dry-run lists all", action.name()));
             }
         }
+        let times = self.times.iter().map(|(time, revision)| {
+            format!("At {}, the store was at revision {revision}.", time_and_age(*time))
+        });
+        let origin = plan.header.origin.map(|(revision, time)| {
+            format!("Revision {revision} was written at {}.", time_and_age(time))
+        });
+        let understood = Vec::from_iter(times.chain(origin));
         if self.args.dry_run {
+            understood.iter().for_each(|line| self.output.info(line));
             let totals = json!({
                 "planned": preview.writes(),
                 "skipped": preview.steps() - preview.writes(),
@@ -315,11 +352,11 @@ impl<'a> Run<'a> {
             });
             self.output.line(&totals, &summary)?;
         } else if !self.output.json || !self.args.yes {
-            lines.push(summary);
-            let _ = writeln!(io::stderr(), "{}", lines.join("\n"));
+            lines.extend(understood.into_iter().chain([summary]));
+            remark(&lines.join("\n"));
         }
         for warning in plan.header.warnings.iter().chain(&preview.space_warning(&self.status)) {
-            warn(&raft_kv_display::escape::text(warning.as_bytes()));
+            warn(warning);
         }
         Ok(())
     }

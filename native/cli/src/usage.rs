@@ -8,7 +8,7 @@ use clap::Args;
 use raft_kv_client::Client;
 use raft_kv_core::api::{LeaseUsage, PrefixUsage, Read, Usage};
 use raft_kv_core::time::UnixTime;
-use raft_kv_net::clock::{format_time, parse_time, wall_time};
+use raft_kv_net::clock::{format_time, wall_time};
 use serde_json::json;
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -34,7 +34,7 @@ pub(super) struct UsageArgs {
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
     /// Count the writes since this time, or in this duration before now
-    #[arg(long, value_name = "T", default_value = "5m", value_parser = parse_time)]
+    #[arg(long, value_name = "T", default_value = "5m", value_parser = super::shared::parse_time)]
     since: UnixTime,
     /// How many lines to show, up to 1,000
     #[arg(long, value_name = "N", default_value_t = 20)]

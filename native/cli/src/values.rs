@@ -1,25 +1,22 @@
 //! Parsers for the arguments and input that several subcommands share.
 
 use super::error::CliError;
+use super::shared::{EXIT_OTHER, EXIT_USAGE};
 use raft_kv_core::api::TTL_MAX;
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::REQUEST_BYTES_CEILING;
 use raft_kv_core::id::{LeaseId, NodeId, Revision};
+use raft_kv_display::typed;
 use std::ffi::OsString;
-use std::io::{self, Read as _};
+use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::time::Duration;
 
-/// Parses a number of seconds, or a duration with units such as `1m30s`, into seconds.
-fn parse_seconds(text: &str) -> Option<f64> {
-    text.parse().ok().or_else(|| Some(humantime::parse_duration(text).ok()?.as_secs_f64()))
-}
-
-/// Parses a duration from 1 ms to 1 day.
+/// Parses a duration from 1 ms to 1 day. A bare number is in seconds.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds =
-        parse_seconds(text).ok_or("expected a number of seconds, such as 5, 0.5 or 2m")?;
-    match seconds {
-        0.001..=86_400.0 => Ok(Duration::from_secs_f64(seconds)),
+    let duration = typed::duration_in("s", text)?;
+    match duration.as_millis() {
+        1..=86_400_000 => Ok(duration),
         _ => Err("expected a number of seconds from 0.001 to 86400".to_owned()),
     }
 }
@@ -42,8 +39,9 @@ pub(super) fn revision(text: &str) -> Result<Revision, String> {
 
 /// Parses a time to live in whole seconds.
 pub(super) fn ttl(text: &str) -> Result<u64, String> {
-    match parse_seconds(text).filter(|it| it.fract() == 0.0).map(|it| it as u64) {
-        Some(ttl @ 1..=TTL_MAX) => Ok(ttl),
+    let duration = typed::duration_in("s", text)?;
+    match (duration.as_secs(), duration.subsec_nanos()) {
+        (ttl @ 1..=TTL_MAX, 0) => Ok(ttl),
         _ => Err(format!("expected a whole number of seconds from 1 to {TTL_MAX}")),
     }
 }
@@ -61,14 +59,28 @@ pub(super) fn bytes(argument: OsString) -> Bytes {
     argument.into_vec().into()
 }
 
-/// Reads standard input. Stops one byte past `bytes_max`, which is enough to reject the input.
-pub(super) fn read_stdin(bytes_max: usize) -> Result<Vec<u8>, CliError> {
+/// Reads a value from standard input, exactly as it is.
+pub(super) fn read_value() -> Result<Bytes, CliError> {
     let mut bytes = Vec::new();
-    match io::stdin().take(bytes_max as u64 + 1).read_to_end(&mut bytes) {
-        Ok(_) => Ok(bytes),
-        Err(error) => {
-            let message = format!("cannot read standard input ({error}); check the file or pipe");
-            Err(CliError::Other { code: "io", message, exit_code: 1 })
-        }
+    let limit = REQUEST_BYTES_CEILING;
+    if io::stdin().take(limit as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)? > limit {
+        let cause = format!("it exceeds {limit} bytes, which is the highest --max-request-bytes");
+        return Err(unreadable(io::Error::new(ErrorKind::FileTooLarge, cause)));
     }
+    Ok(bytes.into())
+}
+
+/// Reads standard input as text.
+pub(super) fn read_text(bytes_max: usize) -> Result<String, CliError> {
+    raft_kv_text::read(io::stdin(), bytes_max).map_err(unreadable)
+}
+
+fn unreadable(error: io::Error) -> CliError {
+    let (code, exit_code, advice) = match error.kind() {
+        ErrorKind::FileTooLarge => ("too_large", 8, "send less data"),
+        ErrorKind::InvalidData => ("invalid", EXIT_USAGE, "check the file"),
+        _ => ("io", EXIT_OTHER, "check the file or pipe"),
+    };
+    let message = format!("cannot read standard input ({error}); {advice}");
+    CliError::Other { code, message, exit_code }
 }

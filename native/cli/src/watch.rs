@@ -9,6 +9,7 @@ use raft_kv_client::Client;
 use raft_kv_core::api::{Item, KeyRange, Watch};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::Revision;
+use raft_kv_core::request::Consistency;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -50,6 +51,9 @@ pub(super) async fn run(args: WatchArgs, client: &Client, output: &Output) -> Re
     let keys = if args.prefix { KeyRange::Prefix(key) } else { KeyRange::Key(key) };
     // Always read the revision: a watch alone would wait forever for an unreachable cluster.
     let next = client.revision().await?.next();
+    if let KeyRange::Key(key) = &keys {
+        super::keys::suggest_prefix(client, key, Consistency::Local, output).await;
+    }
     let from_revision = args.from_revision.or(Some(next));
     let mut watcher = client.watch(Watch { from_revision, ..Watch::new(keys) }).await?;
     loop {

@@ -43,7 +43,8 @@ impl FromStr for Url {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (scheme, address) = text.trim().split_once("://").unwrap_or_default();
+        let lowercase = text.trim().to_ascii_lowercase();
+        let (scheme, address) = lowercase.split_once("://").unwrap_or_default();
         match (scheme, parse_bind_address(address)) {
             ("http" | "https", Ok(address)) => Ok(Self { has_tls: scheme == "https", address }),
             _ => Err(format!("'{text}' is not a supported URL; write it as http[s]://host:port")),
@@ -81,7 +82,7 @@ impl FromStr for Addresses {
     /// Parses a comma-separated list.
     fn from_str(text: &str) -> Result<Self, String> {
         let mut addresses: Vec<String> = Vec::new();
-        for address in text.split(',') {
+        for address in text.trim().trim_end_matches(',').split(',') {
             let Address(address) = address.parse()?;
             if addresses.contains(&address) {
                 return Err(format!("{address} is listed twice; give each node its own address"));
@@ -163,7 +164,7 @@ mod tests {
             "localhost:65536",
             "localhost:+1",
             "localhost:http",
-            "a:1,",
+            ",",
             "a:1,,b:2",
             "a b:1",
             "http://a:1",

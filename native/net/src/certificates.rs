@@ -16,7 +16,7 @@ pub use write::{copy_ca, create_ca, write_pair};
 
 use crate::tls::{KeyPairPem, NodeFiles, Pem, PemFiles, Policy, TlsError};
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The name of the CA's files, without the extension.
@@ -31,7 +31,7 @@ const KUBERNETES: &str = "tls";
 const CLIENT_PREFIX: &str = "client.";
 
 /// Maximum size of a PEM file. A bundle of all public CAs takes a quarter of it.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The name of a user's files, without the extension.
 pub fn client_stem(user: &str) -> String {
@@ -174,13 +174,10 @@ pub fn read_pair(dir: &Path, stem: &str) -> Result<KeyPairPem, TlsError> {
 /// # Errors
 /// The file is missing, unreadable or larger than 1 MiB.
 pub fn read(path: &Path) -> Result<Pem, TlsError> {
-    let (source, mut bytes) = (path.display().to_string(), Vec::new());
-    let size =
-        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if size.map_err(|error| unreadable(path, &error))? as u64 > FILE_BYTES_MAX {
-        return Err(TlsError(format!("{source} is larger than 1 MiB; give a PEM file")));
-    }
-    Ok(Pem { source, bytes })
+    // A revocation list may be in the binary format DER.
+    let bytes = File::open(path).and_then(|file| raft_kv_text::read_bytes(file, FILE_BYTES_MAX));
+    let bytes = bytes.map_err(|error| unreadable(path, &error))?;
+    Ok(Pem { source: path.display().to_string(), bytes })
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> TlsError {

@@ -4,8 +4,6 @@
 use raft_kv_core::time::{Instant, UnixTime, micros};
 use rustix::time::{ClockId, clock_gettime};
 use std::time::{Duration, UNIX_EPOCH};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// On Linux, `CLOCK_MONOTONIC` stops during suspend, but `CLOCK_BOOTTIME` does not.
 #[cfg(target_os = "linux")]
@@ -59,23 +57,6 @@ pub fn format_time(time: UnixTime) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }
 
-/// Parses a time as in RFC 3339, or a duration before now such as `10m`.
-///
-/// # Errors
-/// What was expected, as a phrase.
-pub fn parse_time(text: &str) -> Result<UnixTime, String> {
-    if let Ok(duration) = humantime::parse_duration(text) {
-        return Ok(wall_time() - duration);
-    }
-    let time = OffsetDateTime::parse(text, &Rfc3339).ok();
-    let micros = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000).ok());
-    micros.map(UnixTime).ok_or_else(|| {
-        "expected a time with its zone, such as 2027-03-01T14:05:00Z, or a duration before now, \
-         such as 10m"
-            .to_owned()
-    })
-}
-
 /// The CPU time that this process has used.
 pub fn cpu_time() -> Duration {
     clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
@@ -91,16 +72,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_round_trip_and_need_a_zone() {
-        let time = parse_time("2027-03-01T15:05:00.250+01:00").unwrap();
-        assert_eq!(format_time(time), "2027-03-01T14:05:00.250Z");
-        assert_eq!(parse_time(&format_time(time)), Ok(time));
-        assert!(parse_time("10m").unwrap() <= wall_time() - Duration::from_secs(600));
-        assert!(
-            ["2027-03-01T14:05:00", "1960-01-01T00:00:00Z", "17"]
-                .iter()
-                .all(|it| parse_time(it).is_err())
-        );
+    fn times_have_milliseconds_and_four_digits_for_the_year() {
+        assert_eq!(format_time(UnixTime(1_803_909_900_250_999)), "2027-03-01T14:05:00.250Z");
         assert!(format_time(UnixTime(u64::MAX)).starts_with("9999"));
     }
 

@@ -3,11 +3,12 @@
 use super::offline::Report;
 use crate::error::ExitError;
 use raft_kv_backup::archive::{TimelineSummary, is_url};
-use raft_kv_backup::{Backup, BackupError, Checksum, Progress, Size};
+use raft_kv_backup::{Backup, BackupError, Checksum, Progress};
 use raft_kv_cli::shared::{ArchiveArgs, EXIT_IDENTITY, time_and_age};
 use raft_kv_core::api::Moment;
 use raft_kv_core::archive::Point;
 use raft_kv_core::id::Revision;
+use raft_kv_core::text::{shell, size};
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::format_time;
 use serde_json::json;
@@ -122,7 +123,7 @@ pub(super) fn inspect(
         let mut row = |name: &str, value: String| lines.push(format!("  {name:<13}{value}"));
         periods.iter().for_each(|period| row("Restorable:", period.to_string()));
         periods.last().inspect(|period| row("Last state:", time_and_age(period.end.time)));
-        let size = Size(*bytes);
+        let size = size(*bytes);
         row("Objects:", format!("{size}; full backups: {full_backups}, segments: {segments}"));
         if timeline.gaps > 0 {
             row("Gaps:", format!("{}, where an archiver had fallen behind", timeline.gaps));
@@ -135,7 +136,8 @@ pub(super) fn inspect(
     let error = (faults > 0 || is_empty).then(|| {
         ExitError::other(format!(
             "archive {url} {verdict}, and only the listed periods can be restored; add a full \
-             backup with raft-cli backup {url}"
+             backup with raft-cli backup {}",
+            shell::word(url)
         ))
     });
     Ok(Report { json: json!({ "ok": error.is_none(), "timelines": json }), lines, error })

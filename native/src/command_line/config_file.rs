@@ -1,22 +1,18 @@
 //! Reads the file that `--config` names.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 /// The limit keeps a wrong path, such as that of a device or a backup, from exhausting memory.
-const BYTES_MAX: u64 = 1 << 20;
+const BYTES_MAX: usize = 1 << 20;
 
 /// Returns the text of the file.
 ///
 /// # Errors
-/// The file is unreadable, is not UTF-8, or is larger than 1 MiB.
+/// The file is unreadable, is not text, or is larger than 1 MiB.
 pub(crate) fn read(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    if File::open(path)?.take(BYTES_MAX + 1).read_to_string(&mut text)? as u64 > BYTES_MAX {
-        return Err(io::Error::other("the file is larger than 1 MiB"));
-    }
-    Ok(text)
+    raft_kv_text::read(File::open(path)?, BYTES_MAX)
 }
 
 #[cfg(test)]

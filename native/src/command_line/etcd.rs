@@ -10,18 +10,20 @@ mod security;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod yaml;
 
 pub use auto_tls::AutoCertificate;
 
 use super::{LogFormat, Logging, Parsed};
 use crate::error::ExitError;
 use clap::error::{ContextKind, ErrorKind};
-use client_url::ClientUrl;
+use client_url::{AdvertisedUrl, ClientUrl};
 use members::{DEFAULT_TOKEN, Members, PeerUrl};
 use raft_kv_core::config::{REQUEST_BYTES_CEILING, Retention, TXN_OPS_CEILING, Timing};
+use raft_kv_display::typed;
 use raft_kv_net::address::Url;
 use raft_kv_server::{BootstrapMode, InitialCluster, NodeOptions, Port, Profile, Traffic};
-use settings::{Settings, flag_of_variable};
+use settings::{Settings, duration, flag_of_variable};
 use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
@@ -168,7 +170,9 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
                     --initial-advertise-peer-urls"
             .to_owned());
     }
-    let client_urls = urls(settings, "advertise-client-urls", DEFAULT_CLIENT_URL)?;
+    let client_urls = settings.list("advertise-client-urls")?.into_iter();
+    let mut client_urls = Vec::from_iter(client_urls.map(|AdvertisedUrl(url)| url));
+    client_urls.extend(client_urls.is_empty().then(|| DEFAULT_CLIENT_URL.to_owned()));
     let cluster = InitialCluster {
         addresses: members.addresses(),
         is_new: is_new != Some(false),
@@ -177,10 +181,7 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
     };
     Ok(NodeOptions {
         wal_dir: settings.take("wal-dir")?,
-        profile: Profile {
-            name,
-            client_urls: client_urls.iter().map(ClientUrl::to_string).collect(),
-        },
+        profile: Profile { name, client_urls },
         ports,
         cluster_token: settings.take("initial-cluster-token")?.filter(|it| it != DEFAULT_TOKEN),
         ..NodeOptions::new(1, own.address, BootstrapMode::ByAddress(cluster), data_dir)
@@ -222,9 +223,9 @@ fn merge_schemes(ports: &mut Vec<Port>) {
 
 /// Sets the timeouts and the limits.
 fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String> {
-    let millis = |count: u16| Duration::from_millis(count.into());
-    let election = millis(settings.take("election-timeout")?.unwrap_or(1_000));
-    let heartbeat = millis(settings.take("heartbeat-interval")?.unwrap_or(100));
+    let millis = Duration::from_millis;
+    let election = millis(settings.count("election-timeout", u16::MAX.into())?.unwrap_or(1_000));
+    let heartbeat = millis(settings.count("heartbeat-interval", u16::MAX.into())?.unwrap_or(100));
     let state_check_interval =
         settings.duration("corrupt-check-time")?.or(options.timing.state_check_interval);
     options.timing = Timing { state_check_interval, ..Timing::new(election, heartbeat) };
@@ -232,16 +233,14 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     let undo_retention = settings.take_with("undo-retention", super::retention::parse_undo)?;
     override_with(&mut options.undo_retention, undo_retention);
     options.undo_bytes = settings.take_with("undo-size", super::retention::parse_size)?;
-    options.cache_bytes = settings.take_with("cache-size", super::retention::parse_cache_size)?;
+    options.cache_bytes = settings.take_with("cache-size", typed::size)?;
     for (flag, option, max) in [
         ("max-txn-ops", &mut options.txn_ops_max, TXN_OPS_CEILING),
         ("max-request-bytes", &mut options.request_bytes_max, REQUEST_BYTES_CEILING),
     ] {
-        let given = settings.take(flag)?;
-        override_with(option, settings.limit(flag, given, max));
+        override_with(option, settings.count(flag, max as u64)?.map(|count| count as usize));
     }
-    let quota = settings.take::<i64>("quota-backend-bytes")?;
-    options.quota_bytes = quota.filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
+    options.quota_bytes = settings.count("quota-backend-bytes", i64::MAX.unsigned_abs())?;
     options.archive = settings.take("archive")?;
     options.no_bootstrap = options.archive.is_some();
     override_with(&mut options.etcd_version, settings.take("etcd-version")?);
@@ -271,11 +270,7 @@ fn history_retention(settings: &mut Settings) -> Result<Retention, String> {
     })? == Some(true);
     // etcd keeps both kinds of value in a duration, whose nanoseconds then count revisions.
     let unit = if counts_revisions { Duration::from_nanos(1) } else { Duration::from_hours(1) };
-    let value =
-        settings.take_with("auto-compaction-retention", |text| match text.parse::<u32>() {
-            Ok(count) => Ok(unit * count),
-            Err(_) => humantime::parse_duration(text),
-        })?;
+    let value = settings.take_with("auto-compaction-retention", |text| duration(text, unit))?;
     Ok(match value.filter(|value| !value.is_zero()) {
         Some(value) if counts_revisions => Retention {
             revisions: value.as_nanos().try_into().ok(),

@@ -8,9 +8,11 @@ use crate::error::ExitError;
 use clap::{Args, Subcommand};
 use raft_kv_backup::archive::is_archive;
 use raft_kv_backup::file::{self, PartialBackup, Verified};
-use raft_kv_backup::{Format, Progress, Size, Source, Summary};
+use raft_kv_backup::{Format, Progress, Source, Summary};
 use raft_kv_cli::shared::LossArgs;
 use raft_kv_cli::shared::{ArchiveArgs, MomentArgs};
+use raft_kv_core::text::size;
+use raft_kv_display::escape;
 use raft_kv_server::data_dir;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
@@ -165,6 +167,7 @@ impl Command {
         }?;
         drop(progress);
         let text = if json { report.json.to_string() } else { report.lines.join("\n") };
+        let text = if json { escape::json(text.as_bytes()) } else { escape::text(text.as_bytes()) };
         // The reader may have closed the pipe.
         let _ = if is_piped {
             writeln!(io::stderr(), "{text}")
@@ -173,7 +176,7 @@ impl Command {
         };
         let warnings = report.json["warnings"].as_array().filter(|_| !json);
         for warning in warnings.into_iter().flatten().filter_map(Value::as_str) {
-            let _ = writeln!(io::stderr(), "warning: {warning}");
+            let _ = writeln!(io::stderr(), "warning: {}", escape::text(warning.as_bytes()));
         }
         report.error.map_or(Ok(()), Err)
     }
@@ -283,7 +286,7 @@ fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report 
         };
         let time = summary.created_at.as_deref().unwrap_or("at an unknown time");
         row("Created:", format!("{time}, from {source}"));
-        row("File:", format!("{}, checksum {checksum}", Size(bytes)));
+        row("File:", format!("{}, checksum {checksum}", size(bytes)));
         report.json["bytes"] = json!(bytes);
         report.json["checksum"] = json!(checksum.to_string());
     }
@@ -296,7 +299,7 @@ fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report 
     }
     let oldest = summary.compact_revision.0.max(1);
     row("Revision:", format!("{revision}, with history from {oldest}"));
-    row("Keys:", format!("{keys}, {} with history", Size(summary.store_bytes)));
+    row("Keys:", format!("{keys}, {} with history", size(summary.store_bytes)));
     row("Leases:", leases.to_string());
     let auth = if summary.is_auth_enabled { "on" } else { "off" };
     row(

@@ -16,6 +16,8 @@ use raft_kv_cli::shared::{
 use raft_kv_core::announcement::{Intent, Succession};
 use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
 use raft_kv_core::raft::Member;
+use raft_kv_core::text::shell;
+use raft_kv_display::escape;
 use raft_kv_net::clock::format_time;
 use raft_kv_server::data_dir::{self, Comparison, Occupant};
 use serde_json::json;
@@ -102,7 +104,7 @@ impl Restore {
             };
         if !self.json {
             progress.erase();
-            let _ = writeln!(io::stderr(), "{}", describe_source(&backup));
+            let _ = writeln!(io::stderr(), "{}", escape::text(describe_source(&backup).as_bytes()));
         }
         self.losses.check(&backup.losses).map_err(refusal)?;
         check_staleness(&backup, self.discard_newer).map_err(refusal)?;
@@ -265,13 +267,13 @@ fn survivor_warning(occupant: &Occupant, succession: &Succession) -> Option<Stri
 }
 
 fn start_command(target: &Target) -> String {
-    let (id, dir) = (target.id, target.data_dir.display());
+    let (id, dir) = (target.id, shell::path(&target.data_dir));
     if target.runs_as_etcd {
         format!("raft-kv etcd --data-dir {dir}")
     } else if target.keeps_members {
         format!("raft-kv --id {id} --data-dir {dir}")
     } else {
-        let list = target.addresses.join(",");
+        let list = shell::word(target.addresses.join(","));
         format!("raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap")
     }
 }

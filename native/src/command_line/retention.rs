@@ -1,22 +1,12 @@
-//! The values of `--history-retention` and `--undo-retention`.
+//! The values of the flags that are sizes or durations.
 
 use raft_kv_core::config::Retention;
+use raft_kv_display::typed;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-const SECONDS: [(&str, u64); 4] = [("s", 1), ("m", 60), ("h", 60 * 60), ("d", 24 * 60 * 60)];
-
-const BYTES: [(&str, u64); 7] = [
-    ("B", 1),
-    ("KB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-];
-
-/// One value of the flag.
+/// One value of `--history-retention`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bound {
     Age(Duration),
@@ -25,44 +15,45 @@ pub(super) enum Bound {
 }
 
 impl FromStr for Bound {
-    type Err = &'static str;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let text = text.trim();
-        let unit = text.trim_start_matches(|character: char| character.is_ascii_digit());
-        let number: Option<u64> = text[..text.len() - unit.len()].parse().ok();
-        let scaled = |(_, factor): &(&str, u64)| number?.checked_mul(*factor);
-        // Durations are case-sensitive, because `5M` could as well be a size.
-        let seconds = SECONDS.iter().find(|(name, _)| *name == unit).and_then(scaled);
-        let bytes = BYTES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)).and_then(scaled);
-        match (seconds, bytes) {
-            (Some(seconds), _) => Ok(Self::Age(Duration::from_secs(seconds))),
-            (_, Some(bytes)) => Ok(Self::Bytes(bytes)),
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (text, ends_in_m) = (text.trim(), text.trim().ends_with('M'));
+        match (typed::duration(text), typed::size(text)) {
             _ if text == "off" => Ok(Self::Off),
-            _ => Err("not a duration or a size; write it like 30s, 10m, 2h, 7d, 256MiB or off"),
+            // A bare number could be either.
+            _ if text.parse::<f64>().is_ok() => {
+                Err("it has no unit; add one, as in 10m".to_owned())
+            }
+            (Ok(age), _) => Ok(Self::Age(age)),
+            (_, Ok(bytes)) => Ok(Self::Bytes(bytes)),
+            (Err(error), _) if ends_in_m => Err(format!("{error}, or {text}iB for a size")),
+            _ => {
+                Err("not a duration or a size; write it like 30s, 1h30m, 7d, 256MiB or off".into())
+            }
         }
     }
 }
 
-/// Parses a positive size such as `512MiB`. A number without a unit is in bytes.
-pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
-    match text.parse().map(Bound::Bytes).or_else(|_| text.parse()) {
-        Ok(Bound::Bytes(bytes @ 1..)) => Ok(bytes),
-        _ => Err("not a size above zero; write it like 512MiB or 8GB"),
-    }
-}
-
-/// Parses the value of `--cache-size`, which may be 0.
-pub(super) fn parse_cache_size(text: &str) -> Result<u64, &'static str> {
-    if text == "0" { Ok(0) } else { parse_size(text) }
+/// Parses a size above zero.
+pub(super) fn parse_size(text: &str) -> Result<u64, String> {
+    Some(typed::size(text)?).filter(|bytes| *bytes > 0).ok_or("give a size above zero".to_owned())
 }
 
 /// Parses the value of `--undo-retention`.
-pub(super) fn parse_undo(text: &str) -> Result<Duration, &'static str> {
-    match text {
-        "0" | "off" => Ok(Duration::ZERO),
-        _ => humantime::parse_duration(text)
-            .map_err(|_| "not a duration; write it like 30m, 24h, 7d or off"),
+pub(super) fn parse_undo(text: &str) -> Result<Duration, String> {
+    if text.trim() == "off" { Ok(Duration::ZERO) } else { typed::duration(text) }
+}
+
+/// The parser of a duration in `range`, which may also be a bare number of milliseconds.
+pub(super) fn millis(
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<u64, String> + Clone + Send + Sync {
+    move |text| {
+        let millis = typed::duration_in("ms", text)?.as_micros().div_ceil(1_000).try_into().ok();
+        millis.filter(|millis| range.contains(millis)).ok_or_else(|| {
+            format!("it is out of range; give {} to {} milliseconds", range.start(), range.end())
+        })
     }
 }
 

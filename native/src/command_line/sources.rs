@@ -161,12 +161,16 @@ fn from_variable(flag: &Arg, name: &OsStr, value: &OsStr) -> Result<Setting, Exi
 fn from_file(node: &Command, path: &Path) -> Result<BTreeMap<String, Setting>, ExitError> {
     let source = path.to_string_lossy().escape_debug().to_string();
     let text = config_file::read(path).map_err(|error| {
-        ExitError::usage(format!("cannot read {source} ({error}); check the path in --config"))
+        ExitError::usage(format!("cannot read {source} ({error}); check the file in --config"))
     })?;
     let table: Table = text.parse().map_err(|error: toml::de::Error| {
         let offset = error.span().map_or(0, |span| span.start);
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
-        let problem = error.message().replace('\n', ", ");
+        let mut problem = error.message().replace('\n', ", ");
+        let written = text.lines().nth(line - 1).unwrap_or_default();
+        if let Some(c) = written.chars().find(|c| !c.is_ascii() && !c.is_alphanumeric()) {
+            problem += &format!(", and the line has the character {}", c.escape_unicode());
+        }
         ExitError::usage(format!(
             "invalid TOML in {source}, line {line} ({problem}); write lines like id = 1 or \
              data-dir = \"data\""

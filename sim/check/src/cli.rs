@@ -4,8 +4,9 @@ use crate::cause::Cause;
 use crate::parse::ParseError;
 use crate::rule::Rule;
 use crate::suite::{Suite, Verdict};
+use raft_kv_text::{describe, read_bytes};
 use std::ffi::OsString;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 const HELP: &str = "\
@@ -25,7 +26,7 @@ Exit code:
   3   no rule is broken, but the output shows a failed test";
 
 /// The most bytes that are read from all files together.
-const BYTES_MAX: u64 = 512 << 20;
+const BYTES_MAX: usize = 512 << 20;
 
 /// Runs the command with the arguments that follow its name, and prints its result. `command` is
 /// that name, for messages.
@@ -104,23 +105,22 @@ fn rule_id(name: &str) -> Result<&'static str, ParseError> {
 
 /// Reads a file, and takes its length from `room`.
 #[expect(clippy::disallowed_types, reason = "a trace is not part of a simulation")]
-fn read(path: &OsString, room: &mut u64) -> Result<String, ParseError> {
-    let mut bytes = Vec::new();
-    let read = if path == "-" {
-        io::stdin().take(*room + 1).read_to_end(&mut bytes)
+fn read(path: &OsString, room: &mut usize) -> Result<String, ParseError> {
+    let bytes = if path == "-" {
+        read_bytes(io::stdin(), *room)
     } else {
-        std::fs::File::open(path).and_then(|file| file.take(*room + 1).read_to_end(&mut bytes))
+        std::fs::File::open(path).and_then(|file| read_bytes(file, *room))
     };
-    let length = read.map_err(|cause| error(format!("cannot read {}: {cause}", path.display())))?;
-    let too_long = || error(format!("expected at most {} MiB in all", BYTES_MAX >> 20));
-    *room = room.checked_sub(length as u64).ok_or_else(too_long)?;
-    // Windows PowerShell 5 redirects output as UTF-16.
-    if let Some(units) = bytes.strip_prefix(b"\xff\xfe") {
-        let units = units.as_chunks().0.iter().map(|unit| u16::from_le_bytes(*unit));
-        return Ok(char::decode_utf16(units)
-            .map(|decoded| decoded.unwrap_or('\u{fffd}'))
-            .collect());
+    let bytes = bytes.map_err(|cause| match cause.kind() {
+        io::ErrorKind::FileTooLarge => {
+            error(format!("expected at most {} MiB in all", BYTES_MAX >> 20))
+        }
+        _ => error(format!("cannot read {}: {cause}", path.display())),
+    })?;
+    if let (Err(_), Some(kind)) = (str::from_utf8(&bytes), describe(&bytes)) {
+        return Err(error(format!("expected text, but {} is {kind}", path.display())));
     }
+    *room -= bytes.len();
     // A program's other output need not be UTF-8.
     Ok(String::from_utf8(bytes)
         .unwrap_or_else(|invalid| String::from_utf8_lossy(invalid.as_bytes()).into_owned()))

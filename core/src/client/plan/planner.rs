@@ -13,6 +13,7 @@ use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{LeaseId, Revision};
 use crate::request::{Response, TxnLimits};
+use crate::time::UnixTime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -69,6 +70,7 @@ pub struct Planner {
     /// The first key that is left to the next part.
     cut: Option<Bytes>,
     has_matched: bool,
+    made_at: UnixTime,
     baseline: Baseline,
 }
 
@@ -122,6 +124,7 @@ impl Planner {
             bytes_max,
             cut: None,
             has_matched: false,
+            made_at: UnixTime(0),
         }
     }
 
@@ -129,6 +132,13 @@ impl Planner {
     /// may be empty all the same, if those changes were taken back already.
     pub fn has_matched(&self) -> bool {
         self.has_matched
+    }
+
+    /// The revision that a revert goes back to, or the first that an undo takes back, and its time.
+    /// `None` if the reads have not shown that time.
+    pub fn origin(&self) -> Option<(Revision, UnixTime)> {
+        let since = self.selection.goal.since();
+        Some((if self.is_undo() { since.next() } else { since }, self.made_at.known()?))
     }
 
     /// What the reads so far have seen.
@@ -191,6 +201,9 @@ impl Planner {
 
     fn on_changes(&mut self, page: ChangePage) {
         self.until = Some(page.until);
+        if page.since == self.selection.goal.since() {
+            self.made_at = if self.is_undo() { page.replaced_at } else { page.since_time };
+        }
         // An undo may be reading the archive of another cluster, and reads the present later.
         if !self.is_undo() {
             self.baseline.revision = page.until;

@@ -10,7 +10,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use raft_kv_core::config::REQUEST_BYTES_CEILING;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write as _};
+use std::io::{self, Read, Write as _};
 use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -95,7 +95,8 @@ impl Keys {
     pub fn for_reading(file: Option<&Path>) -> Result<Self, BackupError> {
         let Some(path) = file else { return Ok(Self::default()) };
         let read = || {
-            let file = IdentityFile::from_buffer(BufReader::new(File::open(path)?))?;
+            let text = raft_kv_text::read(File::open(path)?, 1 << 20)?;
+            let file = IdentityFile::from_buffer(text.as_bytes())?;
             file.into_identities().map_err(io::Error::other)
         };
         let identities = read().map_err(|error| {

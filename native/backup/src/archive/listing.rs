@@ -11,6 +11,7 @@ use crate::error::{BackupError, ErrorKind};
 use raft_kv_core::api::Moment;
 use raft_kv_core::archive::Point;
 use raft_kv_core::id::{Index, Revision};
+use raft_kv_core::text::shell;
 
 /// How much of a timeline's log is listed.
 #[derive(Clone, Copy, Debug)]
@@ -149,7 +150,10 @@ impl Archive {
         }
         ids.retain(|id| name.is_none_or(|name| id.to_string() == name));
         if ids.is_empty() {
-            let message = format!("{url} has no such timeline; raft-kv inspect {url} lists them");
+            let message = format!(
+                "{url} has no such timeline; raft-kv inspect {} lists them",
+                shell::word(url)
+            );
             return Err(ErrorKind::Usage.because(message));
         }
         Ok(ids)

@@ -95,7 +95,8 @@ impl From<BackupError> for Failure {
 /// next revision.
 fn check_clocks(moment: Moment, store: &Store, replaced_at: UnixTime) -> Result<(), BackupError> {
     let times = [store.time_of(store.revision()), replaced_at];
-    moment.check_clocks(store.revision(), times, wall_time()).map_err(|reason| {
+    let checked = moment.check_clocks(store.revision(), times, wall_time());
+    checked.and(moment.check_written(store.revision())).map_err(|reason| {
         ErrorKind::NotRestorable.because(format!("{reason}; give a --revision instead"))
     })
 }

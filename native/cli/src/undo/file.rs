@@ -11,6 +11,7 @@ use raft_kv_core::client::plan::{Action, Checkpoint, Header, Journal, Preview, S
 use raft_kv_core::config::REQUEST_BYTES_CEILING;
 use raft_kv_core::id::Incarnation;
 use raft_kv_core::request::{Status, TxnLimits};
+use raft_kv_core::text::shell;
 use raft_kv_display::kubernetes::Placement;
 use raft_kv_display::outcome::Outcome;
 use serde::Serialize;
@@ -275,7 +276,7 @@ impl PlanFile {
     /// How to finish the plan.
     pub(super) fn advice(&self) -> String {
         match self.saved {
-            Some(_) => format!("finish it with raft-cli undo --resume {}", self.path.display()),
+            Some(_) => format!("finish it with raft-cli undo --resume {}", shell::path(&self.path)),
             None => "run the command again".to_owned(),
         }
     }

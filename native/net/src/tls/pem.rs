@@ -116,10 +116,20 @@ impl Pem {
     }
 
     fn not_certificates(&self) -> TlsError {
-        TlsError(format!(
-            "{} has no certificate or a corrupt one; give X.509 certificates in PEM format",
-            self.source
-        ))
+        let problem = self.problem("has no certificate or a corrupt one");
+        TlsError(format!("{problem}; give X.509 certificates in PEM format"))
+    }
+
+    /// Says what the file is if it is the wrong kind, and else that it `lacks` something.
+    fn problem(&self, lacks: &str) -> String {
+        let text = String::from_utf8_lossy(&self.bytes);
+        let labels = text.lines().filter_map(|line| line.strip_prefix("-----BEGIN "));
+        let labels = Vec::from_iter(labels.filter_map(|line| line.strip_suffix("-----")).take(3));
+        match (raft_kv_text::describe(&self.bytes), &labels[..]) {
+            (Some(kind), []) => format!("{} is {kind}", self.source),
+            (None, []) => format!("{} {lacks}", self.source),
+            (_, labels) => format!("{} {lacks} (it has {:.200})", self.source, labels.join(", ")),
+        }
     }
 }
 
@@ -130,7 +140,8 @@ impl KeyPairPem {
         let (certificate, key) = (&self.certificate.source, &self.key.source);
         // The parser's error may quote the key, so it is discarded.
         let der = PrivateKeyDer::from_pem_slice(&self.key.bytes).map_err(|_| {
-            TlsError(format!("{key} has no private key; give an unencrypted key in PEM format"))
+            let problem = self.key.problem("has no private key");
+            TlsError(format!("{problem}; give an unencrypted key in PEM format"))
         })?;
         CertifiedKey::from_der(chain, der, &provider()).map(Arc::new).map_err(|error| {
             TlsError(match error {

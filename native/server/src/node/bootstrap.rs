@@ -29,6 +29,7 @@ use raft_kv_core::fencing::Fence;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
 use raft_kv_core::link::Settings;
 use raft_kv_core::startup::{self, Answer, Bootstrap, Decision, Directory, Flags, Refusal, decide};
+use raft_kv_core::text::shell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -372,7 +373,7 @@ fn unconfirmed(options: &NodeOptions, doubt: Doubt) -> String {
         "data directory {0} {1}, so this node is unconfirmed; a leader confirms it at once, and \
          without one its vote counts only if all voters are up, or after raft-kv confirm \
          --data-dir {0}",
-        options.data_dir.display(),
+        shell::path(&options.data_dir),
         doubt.describe()
     )
 }

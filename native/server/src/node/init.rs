@@ -11,6 +11,7 @@ use crate::storage::startup::markers::Marker;
 use crate::storage::startup::permission;
 use crate::storage::transfer::upload;
 use crate::view::ReplicaView;
+use raft_kv_core::text::shell;
 use std::future::pending;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -28,7 +29,7 @@ pub(super) async fn requested(settings: &Settings, view: &ReplicaView, was_marke
         warn!(
             "keep the corrupt-* files in {0}; if no leader resyncs this node, they may be the last \
              copy of the data, and raft-kv export --salvage --data-dir {0} FILE rescues it",
-            options.data_dir.display()
+            shell::path(&options.data_dir)
         );
     }
     if is_waiting || was_marked {

@@ -6,6 +6,7 @@ use crate::storage::startup::halt;
 use raft_kv_core::announcement::Announcement;
 use raft_kv_core::error::Error;
 use raft_kv_core::startup::{Awaited, Refusal};
+use raft_kv_core::text::shell;
 
 /// Leaves a marker if `refusal` calls for one, and returns the error to exit with. The data
 /// directory must not be in use.
@@ -56,11 +57,12 @@ pub(super) fn waiting_message(refusal: &Refusal) -> String {
 
 /// What an empty initial member logs while it waits.
 pub(super) fn awaited_message(options: &NodeOptions, awaited: &Awaited) -> String {
-    let dir = options.data_dir.display();
+    let dir = shell::path(&options.data_dir);
     match awaited {
         Awaited::Init => {
             let archive = options.archive.as_deref();
             let (source, flag) = archive.map_or(("BACKUP", ""), |url| (url, " --empty"));
+            let source = shell::word(source);
             format!(
                 "the data directory is empty, so this node waits for an existing cluster; if all \
                  nodes have lost their data, run `raft-cli restore {source}`; to create a new, \

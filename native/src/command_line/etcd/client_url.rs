@@ -34,6 +34,7 @@ impl FromStr for ClientUrl {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
+        let scheme = &*scheme.to_ascii_lowercase();
         let address = match scheme {
             "http" | "https" => parse_listen_address(rest).ok(),
             "unix" | "unixs" => Some(rest.to_owned()).filter(|path| !path.is_empty()),
@@ -50,5 +51,22 @@ impl fmt::Display for ClientUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_unix { "unix" } else { "http" };
         write!(f, "{scheme}{}://{}", if self.has_tls { "s" } else { "" }, self.address)
+    }
+}
+
+/// A URL that only clients use, so it may have a user, a query, or a host that a node cannot bind.
+pub(super) struct AdvertisedUrl(pub(super) String);
+
+impl FromStr for AdvertisedUrl {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let is_url = text.split_once("://").is_some_and(|(scheme, rest)| {
+            ["http", "https"].contains(&scheme) && rest.contains(':') && !rest.contains([' ', '/'])
+        });
+        match text.parse::<ClientUrl>() {
+            Err(_) if is_url => Ok(Self(text.to_owned())),
+            url => url.map(|url| Self(url.to_string())),
+        }
     }
 }

@@ -243,6 +243,11 @@ pub(super) static TABLE: &[Row] = &[
         treatment: Ignored,
         note: "Diagnostics always go to standard error, at --log-level",
     },
+    Row {
+        flags: "test.coverprofile= test.outputdir=",
+        treatment: Ignored,
+        note: "These are for Go",
+    },
     Row { flags: "metrics=", treatment: Ignored, note: "All metrics are always exported" },
     Row {
         flags: "distributed-tracing-address= distributed-tracing-service-name= \

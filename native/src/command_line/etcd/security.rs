@@ -76,10 +76,7 @@ pub(super) fn apply(
         has_text_probes: true,
         has_gateway: settings.switch("enable-grpc-gateway")?.unwrap_or(true),
         requires_allowed_host: !hosts.is_empty() && hosts.iter().all(|host| host != "*"),
-        streams_max: settings
-            .take("max-concurrent-streams")?
-            .filter(|it| *it > 0)
-            .unwrap_or(u32::MAX),
+        streams_max: count(settings, "max-concurrent-streams")?.unwrap_or(u32::MAX),
         keepalive: keepalive(settings)?,
         token_lifetime,
         token_idle_time,
@@ -94,10 +91,14 @@ pub(super) fn apply(
     Ok(certificates.into_iter().flatten().collect())
 }
 
+fn count(settings: &mut Settings, name: &str) -> Result<Option<u32>, String> {
+    Ok(settings.count(name, u32::MAX.into())?.map(|count| count as u32))
+}
+
 /// As in etcd, a cost that bcrypt does not have is replaced by the default.
 fn bcrypt_cost(settings: &mut Settings) -> Result<u32, String> {
     let (min, max) = BCRYPT_COSTS.into_inner();
-    let given = settings.take("bcrypt-cost")?.filter(|cost| (min..=31).contains(cost));
+    let given = count(settings, "bcrypt-cost")?.filter(|cost| (min..=31).contains(cost));
     Ok(settings.limit("bcrypt-cost", given, max).unwrap_or(BCRYPT_COST_DEFAULT))
 }
 
@@ -233,15 +234,15 @@ fn version(settings: &mut Settings) -> Result<Option<Version>, String> {
 /// How long a token lasts after its issue and after its last use. Use does not extend a JWT.
 fn token_times(settings: &mut Settings) -> Result<(Duration, Duration), String> {
     let seconds = |count: u32| Duration::from_secs(count.into());
-    let simple = settings.take("auth-token-ttl")?.filter(|it| *it > 0).unwrap_or(TOKEN_SECONDS);
+    let simple = count(settings, "auth-token-ttl")?.unwrap_or(TOKEN_SECONDS);
     let simple = (seconds(simple), seconds(simple));
     let parse = |text: &str| {
         let option = |name| text.split(',').find_map(|item| item.strip_prefix(name));
         match text.split(',').next() {
             Some("simple") => Ok(simple),
             Some("jwt") if option("priv-key=").is_some() => {
-                let ttl =
-                    option("ttl=").map_or(Ok(seconds(TOKEN_SECONDS)), humantime::parse_duration);
+                let ttl = option("ttl=")
+                    .map_or(Ok(seconds(TOKEN_SECONDS)), raft_kv_display::typed::duration);
                 let ttl = ttl.map_err(|_| "the ttl is malformed; write it like 10m")?;
                 Ok((ttl.clamp(seconds(1), seconds(u32::MAX)), Duration::ZERO))
             }

@@ -1,14 +1,16 @@
 //! Reads etcd's sources of settings: flags in Go's syntax, `ETCD_*` variables and a YAML file.
 
 use super::flags::{self, Flag, Treatment};
+use super::yaml;
 use crate::command_line::config_file;
+use raft_kv_display::typed;
+use saphyr::Yaml;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
-use yaml_rust2::{Yaml, YamlLoader};
 
 #[derive(Debug)]
 struct Setting {
@@ -98,6 +100,7 @@ impl Settings {
 
     /// Go takes one dash or two, and a switch has a value only after `=`.
     fn read_arguments(&mut self, arguments: &[OsString]) -> Result<(), String> {
+        let arguments = arguments.strip_suffix(&["--".into()]).unwrap_or(arguments);
         let mut arguments = arguments.iter().map(|argument| text(argument));
         while let Some(argument) = arguments.next().transpose()? {
             let (source, value) =
@@ -121,30 +124,22 @@ impl Settings {
     fn read_file(&mut self, file: &str) -> Result<(), String> {
         let unusable = |problem: &dyn Display| format!("cannot read {file} ({problem}); check it");
         let text = config_file::read(Path::new(file)).map_err(|error| unusable(&error))?;
-        let documents = YamlLoader::load_from_str(text.trim_start_matches('\u{feff}'));
-        match documents.map_err(|error| unusable(&error))?.first() {
-            Some(map @ Yaml::Hash(_)) => self.read_section(file, "", map),
-            _ => Err(unusable(&"it has no keys")),
-        }
+        self.read_section(file, "", &yaml::load(&text).map_err(|error| unusable(&error))?)
     }
 
-    fn read_section(&mut self, file: &str, section: &str, map: &Yaml) -> Result<(), String> {
-        for (key, value) in map.as_hash().into_iter().flatten() {
-            // Go matches keys in any case.
-            let key = key.as_str().unwrap_or_default().to_ascii_lowercase();
+    fn read_section(&mut self, file: &str, section: &str, map: &Yaml<'_>) -> Result<(), String> {
+        for (key, value) in yaml::entries(map) {
             let source = format!("{section}{key} in {file}");
-            match (flags::find(&flag_name(section, &key)), flag_value(value)) {
-                // A merge key includes other maps.
-                _ if key == "<<" => return Err(format!("{source} is not supported; expand it")),
+            match (flags::find(&flag_name(section, &key)), yaml::flag_value(value)) {
                 (_, Some(value)) if value.is_empty() => {}
                 (Some(flag), Some(value)) => self.set(flag, source, &value),
-                (None, None) if section.is_empty() && value.as_hash().is_some() => {
+                (None, None) if section.is_empty() && value.is_mapping() => {
                     self.read_section(file, &format!("{key}."), value)?;
                 }
-                (None, _) if !source.contains("-transport-security") => {
-                    self.notices.push(format!("ignoring {source}: raft-kv has no such setting"));
+                (None, _) => {
+                    self.notices.push(format!("ignoring {source}: etcd has no such setting"));
                 }
-                _ => return Err(format!("{source} is unknown or malformed; correct or remove it")),
+                (Some(_), None) => return Err(format!("{source} has a map; give a value")),
             }
         }
         Ok(())
@@ -173,6 +168,13 @@ impl Settings {
         self.take_with(name, str::parse)
     }
 
+    /// A number above zero, up to `max`. Any other means the default.
+    pub(super) fn count(&mut self, name: &str, max: u64) -> Result<Option<u64>, String> {
+        let given = self.take_with(name, |text| integer(text).ok_or("not a whole number"))?;
+        let given = given.and_then(|count| u64::try_from(count).ok()).filter(|count| *count > 0);
+        Ok(self.limit(name, given, max))
+    }
+
     pub(super) fn switch(&mut self, name: &str) -> Result<Option<bool>, String> {
         self.take_with(name, switch)
     }
@@ -184,15 +186,13 @@ impl Settings {
 
     /// The same for a flag whose value 0 does not mean the default.
     pub(super) fn duration_or_zero(&mut self, name: &str) -> Result<Option<Duration>, String> {
-        let parse = |text: &str| {
-            text.parse().map(Duration::from_nanos).or_else(|_| humantime::parse_duration(text))
-        };
-        self.take_with(name, parse)
+        self.take_with(name, |text| duration(text, Duration::from_nanos(1)))
     }
 
     /// A comma-separated list.
     pub(super) fn list<T: FromStr<Err: Display>>(&mut self, name: &str) -> Result<Vec<T>, String> {
-        let parse = |text: &str| text.split(',').map(|item| item.trim().parse()).collect();
+        let parse =
+            |text: &str| text.split_terminator(',').map(|item| item.trim().parse()).collect();
         Ok(self.take_with::<_, T::Err>(name, parse)?.unwrap_or_default())
     }
 
@@ -209,10 +209,30 @@ fn text(value: &OsStr) -> Result<&str, String> {
     value.to_str().ok_or_else(|| format!("{value:?} is not UTF-8; use another value"))
 }
 
+/// Parses an integer as Go's flags and its YAML do. Helm renders large ones as `8.589934592e+09`.
+fn integer(text: &str) -> Option<i128> {
+    let text = text.trim().replace('_', "").to_ascii_lowercase();
+    let prefixed = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8), ("", 10)].into_iter();
+    let exact = prefixed.filter_map(|(prefix, radix)| Some((text.strip_prefix(prefix)?, radix)));
+    let float = text.parse().ok().filter(|float: &f64| float.fract() == 0.0);
+    let mut all = exact.filter_map(|(digits, radix)| i128::from_str_radix(digits, radix).ok());
+    all.next().or(float.map(|float| float as i128))
+}
+
+/// Parses a duration, or a bare number of `unit`. A negative one turns its feature off, as 0 does.
+pub(super) fn duration(text: &str, unit: Duration) -> Result<Duration, String> {
+    let nanos = integer(text).map(|count| count.saturating_mul(unit.as_nanos() as i128));
+    match (nanos, text.strip_prefix('-')) {
+        (Some(nanos), _) => Ok(Duration::from_nanos(nanos.clamp(0, u64::MAX.into()) as u64)),
+        (None, Some(negative)) => typed::duration(negative).map(|_| Duration::ZERO),
+        (None, None) => typed::duration(text),
+    }
+}
+
 fn switch(value: &str) -> Result<bool, &'static str> {
     match value.to_ascii_lowercase().as_str() {
-        "1" | "t" | "true" | "yes" | "on" => Ok(true),
-        "0" | "f" | "false" | "no" | "off" => Ok(false),
+        "1" | "t" | "true" | "y" | "yes" | "on" => Ok(true),
+        "0" | "f" | "false" | "n" | "no" | "off" => Ok(false),
         _ => Err("not a Boolean; give true or false"),
     }
 }
@@ -228,16 +248,4 @@ fn flag_name(section: &str, key: &str) -> String {
         _ => section,
     };
     format!("{prefix}{key}")
-}
-
-/// A value of the file in the syntax of a flag, unless it is a map.
-fn flag_value(value: &Yaml) -> Option<String> {
-    Some(match value {
-        Yaml::String(text) | Yaml::Real(text) => text.clone(),
-        Yaml::Integer(number) => number.to_string(),
-        Yaml::Boolean(switch) => switch.to_string(),
-        Yaml::Null => String::new(),
-        Yaml::Array(items) => items.iter().map(flag_value).collect::<Option<Vec<_>>>()?.join(","),
-        _ => return None,
-    })
 }

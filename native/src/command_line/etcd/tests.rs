@@ -86,6 +86,24 @@ fn a_ca_requires_certificates_but_only_the_flag_makes_them_users() {
 }
 
 #[test]
+fn every_spelling_that_etcd_takes_gives_the_same_options() {
+    let expected = options("etcd --name=007 --quota-backend-bytes=8589934592");
+    for flags in ["--quota-backend-bytes=0x2_0000_0000 --", "-quota-backend-bytes 0100000000000"] {
+        assert_eq!(options(&format!("etcd --name=007 {flags}")), expected, "{flags}");
+    }
+    for text in [
+        "quota-backend-bytes: 8.589934592e+09\nmax-txn-ops: 0\nwal-dir: Null",
+        "quota-backend-bytes: 1\nquota-backend-bytes:\t8_589_934_592\n---\n[",
+        "base: &base {quota-backend-bytes: 8589934592, name: other}\n<<: *base",
+        "quota-backend-bytes: 8589934592\r\nforce-new-cluster: n\r\ncorrupt-check-time: -1s\r\n\
+         peer-transport-security:\r\n  peer-client-cert-auth: false",
+    ] {
+        let (_dir, file) = temporary(&format!("\u{feff}name: 007\n{text}"));
+        assert_eq!(options(&format!("etcd --config-file={file}")), expected, "{text}");
+    }
+}
+
+#[test]
 fn an_address_with_both_schemes_is_one_port() {
     let line = format!("etcd {HTTPS} --listen-client-urls=https://a:1,http://a:1,https://a:2");
     let (options, notices) = run(&line).unwrap();
@@ -103,7 +121,7 @@ fn a_port_for_http_has_no_data_without_the_gateway() {
 
 #[test]
 fn a_restriction_that_cannot_take_effect_is_refused() {
-    let (_dir, file) = temporary("peer-transport-security: {ca-file: ca}");
+    let (_dir, file) = temporary("peer-transport-security: {trusted-ca-file: ca}");
     for flags in [
         "--client-cert-auth",
         "--client-cert-auth false",

@@ -13,7 +13,7 @@ use crate::browser::{address, files, notice};
 use crate::cluster::connection::{self, Connection, LoginState, Pool};
 use crate::cluster::model::format::Clock;
 use crate::cluster::source;
-use raft_kv_core::api::Moment;
+use raft_kv_core::health::capitalize;
 use raft_kv_core::time::UnixTime;
 use raft_kv_display::escape;
 use raft_kv_display::history::folder_length;
@@ -239,12 +239,11 @@ impl KeyBrowser {
         let (field, now) = (self.find("#keys-moment")?, unix_time(Date::now()));
         let text = dom::value(&field);
         let text = text.trim();
-        let Some(moment) = past::parse(text, now, self.model.clock).or_else(|| parse_date(text))
-        else {
-            return notice::show(
-                "Enter a revision, a duration such as 10m, or a time such as 14:05 or \
-                 2027-03-01 14:05.",
-            );
+        let moment = match past::parse(text, now, self.model.clock) {
+            Ok(moment) => moment,
+            Err(error) => {
+                return notice::show(&format!("{}. A revision works too.", capitalize(&error)));
+            }
         };
         dom::set_value(&field, "")?;
         self.perform(Action::Travel(moment, now))
@@ -289,6 +288,7 @@ impl KeyBrowser {
 
     /// Sends the model's frames, updates the address, and schedules a redraw.
     fn flush(&mut self) -> Result {
+        self.model.now = unix_time(Date::now());
         let frames = self.model.poll();
         if let Some(connection) = &self.connection {
             frames.iter().for_each(|frame| connection.send(frame));
@@ -363,14 +363,4 @@ fn new_model() -> Model {
 
 fn unix_time(milliseconds: f64) -> UnixTime {
     UnixTime((milliseconds * 1_000.0) as u64)
-}
-
-/// Parses a date and time as in ISO 8601. Without a zone, it is in the one that is shown.
-fn parse_date(text: &str) -> Option<Moment> {
-    // Browsers read a date without a time as UTC, and guess at other formats.
-    let text = text.replacen(' ', "T", 1);
-    let (_, time) = text.split_once('T').filter(|(date, _)| date.len() == 10)?;
-    let zone = if source::USES_UTC.get() && !time.contains(['Z', '+', '-']) { "Z" } else { "" };
-    let milliseconds = Date::parse(&format!("{text}{zone}"));
-    milliseconds.is_finite().then(|| Moment::Time(unix_time(milliseconds)))
 }

@@ -63,6 +63,8 @@ pub(super) enum Action {
 pub(super) struct Model {
     pub client: Client,
     pub clock: Clock,
+    /// The time at which the view is drawn.
+    pub now: UnixTime,
     pub heartbeat: Heartbeat,
     /// Determines the next four fields.
     pub location: Location,
@@ -92,6 +94,7 @@ impl Model {
             folder: Folder::new(&client, Bytes::new(), None),
             client,
             clock,
+            now: UnixTime(0),
             heartbeat: Heartbeat::default(),
             location: Location::default(),
             search: None,
@@ -348,6 +351,7 @@ async fn travel(
         }
         result => moment
             .exact(&result?, now)
+            .and_then(|revision| moment.check_written(revision).map(|()| revision))
             .map_err(|reason| Error::Invalid { reason: format!("{reason}; enter a revision") })?,
     };
     Ok(from.travel(Some(revision)))

@@ -10,12 +10,10 @@ use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Consistency, Reply, Request, TxnLimits};
 use raft_kv_core::time::{Instant, UnixTime};
-use std::time::Duration;
+use raft_kv_display::typed;
 
 /// A comparison gives up after reading this much, which also bounds its memory.
 const COMPARED_BYTES_MAX: usize = 32 << 20;
-
-const DAY_US: u64 = 86_400_000_000;
 
 /// How the current keys differ from those of an earlier revision.
 pub(super) struct Comparison {
@@ -24,25 +22,20 @@ pub(super) struct Comparison {
     /// How much was read.
     pub bytes: usize,
     pub baseline: Baseline,
+    /// See [`Planner::origin`].
+    pub origin: Option<(Revision, UnixTime)>,
 }
 
-/// Parses a revision, a duration before `now` such as `10m`, or a time of day such as `14:05`,
-/// which means the last time that `clock` has shown it.
-pub(super) fn parse(text: &str, now: UnixTime, clock: Clock) -> Option<Moment> {
+/// Parses a revision or a time. Without a zone, that is one that `clock` shows.
+pub(super) fn parse(text: &str, now: UnixTime, clock: Clock) -> Result<Moment, String> {
     if let Ok(revision) = text.parse::<u64>() {
-        return Some(Moment::Revision(Revision(revision.max(1))));
+        return Ok(Moment::Revision(Revision(revision.max(1))));
     }
-    if let Ok(duration) = humantime::parse_duration(text) {
-        return Some(Moment::Time(now - duration));
-    }
-    let fields = text.split(':').map(|field| field.parse::<u64>().ok());
-    let seconds = match fields.collect::<Option<Vec<_>>>()?[..] {
-        [hour @ ..24, minute @ ..60] => 3_600 * hour + 60 * minute,
-        [hour @ ..24, minute @ ..60, second @ ..60] => 3_600 * hour + 60 * minute + second,
-        _ => return None,
+    let zones = |name: Option<&str>, near: UnixTime| {
+        let offset_us = clock.local_us(Instant(near.0)).wrapping_sub(near.0).cast_signed();
+        name.is_none().then_some((offset_us / 1_000_000) as i32)
     };
-    let ago = (clock.local_us(Instant(now.0)) % DAY_US + DAY_US - seconds * 1_000_000) % DAY_US;
-    Some(Moment::Time(now - Duration::from_micros(ago)))
+    typed::time(text, now, &zones).map(Moment::Time)
 }
 
 /// Looks up the revision and the time of a moment. Some keys under `prefix` must be readable.
@@ -84,21 +77,22 @@ pub(super) async fn plan(
     }
     let mut planner = Planner::new(selection, limits, bytes_max);
     let (mut steps, mut bytes) = (Vec::new(), 0);
-    while let Some(read) = planner.next_read() {
+    while bytes <= bytes_max
+        && let Some(read) = planner.next_read()
+    {
         let response = client.call(Request::Read { read, consistency }).await;
         if let Ok(Reply::Changes(page)) = &response {
             bytes += page.changes.iter().map(StampedChange::size).sum::<usize>();
         }
-        if bytes > bytes_max {
-            return Ok(Comparison {
-                differences: None,
-                bytes,
-                baseline: planner.baseline().clone(),
-            });
-        }
         steps.extend(planner.on_response(response)?);
     }
-    Ok(Comparison { differences: Some(steps), bytes, baseline: planner.baseline().clone() })
+    let differences = Some(steps).filter(|_| bytes <= bytes_max);
+    Ok(Comparison {
+        differences,
+        bytes,
+        baseline: planner.baseline().clone(),
+        origin: planner.origin(),
+    })
 }
 
 impl Comparison {
@@ -117,13 +111,30 @@ mod tests {
     #[test]
     fn a_moment_is_a_revision_a_duration_or_the_last_such_time_of_day() {
         let time = |seconds: u64| UnixTime(seconds * 1_000_000);
-        let parse = |text| parse(text, time(86_400 + 7_200), Clock::Elapsed);
+        let parse = |text| parse(text, time(86_400 + 7_200), Clock::Elapsed).ok();
         assert_eq!(parse("17"), Some(Moment::Revision(Revision(17))));
         for (text, seconds) in [("1h 30m", 88_200), ("1:00:05", 90_005), ("03:00", 10_800)] {
             assert_eq!(parse(text), Some(Moment::Time(time(seconds))), "{text}");
         }
         for text in ["", "-1", "24:00", "1:60", "1:2:3:4", "soon"] {
             assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn every_time_that_the_page_shows_is_read_back() {
+        use crate::cluster::model::format::LocalDate;
+        let clock =
+            Clock::Wall(|_| LocalDate { day: "Mar 01".into(), utc_offset_us: -12_600_000_000 });
+        // That day of 2027 in Newfoundland.
+        let start = 1_803_871_800;
+        for at in (start..start + 86_400).step_by(97).map(|seconds| seconds * 1_000_000) {
+            let (now, shown) = (UnixTime(at + 5_000_000), Instant(at));
+            for text in
+                [clock.date_time(shown), clock.day_and_second(shown), clock.millisecond(shown)]
+            {
+                assert_eq!(parse(&text, now, clock), Ok(Moment::Time(UnixTime(at))), "{text}");
+            }
         }
     }
 }

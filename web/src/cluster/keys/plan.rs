@@ -56,9 +56,9 @@ impl Plan {
         let mut header = Header::new(status.configuration.cluster_incarnation, &selection);
         let found =
             past::plan(client, selection, limits, Consistency::Linearizable, PLAN_BYTES_MAX);
-        let past::Comparison { differences, baseline, .. } = found.await?;
+        let past::Comparison { differences, baseline, origin, .. } = found.await?;
         let Some(mut steps) = differences else { return Ok(None) };
-        header.baseline = Some(baseline);
+        (header.baseline, header.origin) = (Some(baseline), origin);
         header.steps = steps.len() as u64;
 
         let mut review = Review::default();

@@ -104,9 +104,7 @@ pub fn number(value: f64) -> String {
 
 /// A size in binary units.
 pub fn bytes(value: f64) -> String {
-    let power = ((value as u64).max(1).ilog2() / 10).min(4);
-    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
-    format!("{} {unit}", number(value / (1_u64 << (10 * power)) as f64))
+    raft_kv_core::text::size(value as u64)
 }
 
 /// `1 voter` or `3 voters`.
@@ -138,7 +136,7 @@ mod tests {
     #[test]
     fn quantities_are_rounded_for_reading() {
         assert_eq!([0.0, 0.254, 2.54, 1_002_003.4].map(number), ["0", "0.25", "2.5", "1,002,003"]);
-        assert_eq!([0.0, 1_536.0, 2_147_483_648.0].map(bytes), ["0 B", "1.5 KiB", "2 GiB"]);
+        assert_eq!([0.0, 1_536.0, 2_147_483_648.0].map(bytes), ["0 B", "1.5 KiB", "2.0 GiB"]);
         let durations = [212, 1_260, 59_000, 600_000].map(Duration::from_millis);
         assert_eq!(durations.map(duration), ["212 ms", "1.3 s", "59 s", "10 min"]);
     }

@@ -5,9 +5,9 @@ use crate::error::{BackupError, ErrorKind};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
 use object_store::{Certificate, ClientOptions, Error, RetryConfig};
+use std::env;
 use std::path::PathBuf;
 use std::time::Duration;
-use std::{env, fs};
 
 /// How often and for how long the library retries one request. Its callers may then repeat it.
 const RETRIES_MAX: usize = 4;
@@ -78,7 +78,8 @@ fn private_roots() -> Result<Vec<Certificate>, BackupError> {
              certificate"
         ))
     };
-    let pem = fs::read(&path).map_err(|error| unusable(error.to_string()))?;
+    let pem = raft_kv_net::certificates::read(path.as_ref());
+    let pem = pem.map_err(|error| unusable(error.to_string()))?.bytes;
     let roots = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(describe(&error)))?;
     if roots.is_empty() { Err(unusable("it has no certificate".to_owned())) } else { Ok(roots) }
 }

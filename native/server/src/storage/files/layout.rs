@@ -12,6 +12,7 @@ use crate::error::NodeError;
 use crate::storage::files::datadir::{create_marker, io_error};
 use crate::storage::files::name::{IDENTITY, Name, entries};
 use raft_kv_backup::advice_for_older_version;
+use raft_kv_core::text::shell;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -63,7 +64,7 @@ pub(in crate::storage) fn check(root: &Path) -> Result<(), NodeError> {
              that you do not want"
         )
     } else if is_misplaced {
-        let advice = advice_for_older_version(&format!("--data-dir {dir}"));
+        let advice = advice_for_older_version(&format!("--data-dir {}", shell::path(root)));
         format!(
             "{dir} was written by an older version of raft-kv, which kept its files outside of the \
              folder `{MEMBER}`; the data is intact and was left as it is; {advice}"

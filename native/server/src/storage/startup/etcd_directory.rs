@@ -20,6 +20,7 @@ use raft_kv_core::announcement::Intent;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::replica::storage::LOG_BYTES;
 use raft_kv_core::store::restore::Bump;
+use raft_kv_core::text::shell;
 use raft_kv_net::address::{Addresses, Url};
 use std::path::Path;
 use std::sync::Arc;
@@ -195,6 +196,6 @@ fn refusal(dir: &Path, reason: &str) -> NodeError {
          any case, run `etcdctl snapshot save etcd.db` while etcd runs, stop all its members, and \
          on each run `raft-kv restore etcd.db --replace --data-dir {0} --name NAME \
          --initial-cluster LIST` with the values of its flags",
-        dir.components().as_path().display()
+        shell::path(dir.components().as_path())
     ))
 }

@@ -11,6 +11,7 @@ use raft_kv_backup::Progress;
 use raft_kv_core::announcement::{Announcement, LastWrite};
 use raft_kv_core::id::ClusterId;
 use raft_kv_core::startup::Halt;
+use raft_kv_core::text::shell;
 use raft_kv_net::clock::format_time;
 use std::path::Path;
 use tracing::error;
@@ -131,7 +132,7 @@ fn fenced(dir: &Path, successor: &str) -> NodeError {
 }
 
 fn remedy(dir: &Path, halt: Halt) -> String {
-    let dir = dir.display();
+    let dir = shell::path(dir);
     match halt {
         Halt::Fenced => format!(
             "{dir} is unchanged, and raft-kv export --data-dir {dir} FILE saves its writes; to run \

@@ -10,6 +10,7 @@
 use crate::error::NodeError;
 use crate::storage::startup::markers::Marker;
 use crate::storage::startup::recovery::Inspected;
+use raft_kv_core::text::shell;
 use std::path::Path;
 use tracing::warn;
 
@@ -69,7 +70,7 @@ impl Labels {
 
 fn mismatch(dir: &Path, key: &str, given: &str, recorded: &str) -> NodeError {
     let file = Marker::Labels.of(dir);
-    let dir = dir.display();
+    let dir = shell::path(dir);
     let label = if key == "name" { key } else { "cluster token" };
     NodeError::identity(format!(
         "data directory {dir} belongs to a member with the {label} \"{recorded}\", not \

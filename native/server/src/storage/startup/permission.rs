@@ -10,6 +10,7 @@ use crate::storage::files::layout;
 use crate::storage::files::name::IDENTITY;
 use crate::storage::startup::markers::Marker;
 use crate::storage::startup::quarantine;
+use raft_kv_core::text::shell;
 use std::path::Path;
 use std::{fs, io};
 
@@ -18,6 +19,7 @@ const EMPTY: &str = "empty\n";
 
 /// The message for an operator who would create an empty cluster beside the archive at `url`.
 pub(crate) fn restore_first(url: &str) -> String {
+    let url = shell::word(url);
     format!(
         "this cluster is archived at {url}, so its data may be there; run raft-cli restore {url}, \
          or, for a new cluster without any data, run init with --empty"
@@ -30,7 +32,7 @@ pub(crate) fn salvage_first(dir: &Path) -> String {
         "the corrupt-* files in {0} may be the last copy of the data; stop that node and run \
          raft-kv export --salvage --data-dir {0} FILE, or, for a new cluster without any data, run \
          init with --empty",
-        dir.display()
+        shell::path(dir)
     )
 }
 

@@ -12,6 +12,7 @@ use raft_kv_core::api::KeyRange;
 use raft_kv_core::client::plan::{self, Filter, Goal, Selection, Skip};
 use raft_kv_core::error::Error;
 use raft_kv_core::health::capitalize;
+use raft_kv_core::time::Instant;
 use raft_kv_display::escape;
 
 pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialog {
@@ -34,8 +35,16 @@ pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialo
     let options = options.map(|all| VNode::of("div", "row").children(all));
     let warnings = bulk.plan().into_iter().flat_map(|plan| &plan.header.warnings);
     let warnings = warnings.map(|warning| text("p", "key-risk", &(capitalize(warning) + ".")));
+    let origin = bulk.plan().and_then(|plan| plan.header.origin).map(|(revision, time)| {
+        let (at, age) =
+            (model.clock.date_time(Instant(time.0)), format::duration(model.now - time));
+        note(&format!("Revision {revision} was written on {at}, {age} ago."))
+    });
     Dialog {
-        heading: vec![text("h2", "", &title), note(&scope(&bulk.order))],
+        heading: [text("h2", "", &title), note(&scope(&bulk.order))]
+            .into_iter()
+            .chain(origin)
+            .collect(),
         preview: bulk.preview.as_ref().map(|it| preview(it, bulk, model)).unwrap_or_default(),
         message: [message(bulk)].into_iter().chain(warnings).chain(options).collect(),
         controls: vec![close, submit],
