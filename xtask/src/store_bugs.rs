@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
 /// Builds the simulator from a patched copy of the source, and returns its path.
 fn build(patches: &Files) -> Result<PathBuf> {
     let mut files = Files::new();
-    for path in ["Cargo.toml", "consensus", "core", "sim"] {
+    for path in ["Cargo.toml", "consensus", "core", "native/text", "sim"] {
         read(Path::new(path), &mut files)?;
     }
     for (path, patch) in patches {
