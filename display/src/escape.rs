@@ -36,6 +36,19 @@ pub fn key(bytes: &[u8]) -> String {
     escape(bytes, |c| is_hidden(c) || c == '\\')
 }
 
+/// Names the first character of a file's `text` that its author cannot see, as a clause that goes
+/// on a parser's error. Empty if there is none.
+pub fn first_hidden(text: &str) -> String {
+    let mut lines = (1..).zip(text.lines());
+    let found = lines.find_map(|(number, line)| {
+        let mut is_escaped = escaped_in_text();
+        Some((number, line.chars().find(|c| is_escaped(*c))?.escape_default()))
+    });
+    found.map_or_default(|(number, c)| {
+        format!(", and line {number} has the invisible character {c}")
+    })
+}
+
 /// Lines of JSON with the same meaning, and no hidden character.
 pub fn json(lines: &[u8]) -> String {
     let (mut needs_escape, mut json) = (escaped_in_text(), String::new());

@@ -18,6 +18,9 @@ pub fn size(text: &str) -> Result<u64, String> {
     let text = text.trim();
     match ParseOptions::default().reject_short_units().parse(text) {
         Ok(ByteSize(u64::MAX)) => Err("the size is too large; give less than 16EiB".to_owned()),
+        Ok(_) if text.contains('.') && text.ends_with(|c: char| c.is_ascii_digit()) => {
+            Err(format!("the unit is missing; write it like {text}GiB"))
+        }
         Ok(ByteSize(bytes)) => Ok(bytes),
         Err(_) if text.parse::<ByteSize>().is_ok() => {
             let text = text.to_ascii_uppercase();
@@ -68,7 +71,7 @@ mod tests {
         }
         assert_eq!((size("1.5GB"), size("1TiB")), (Ok(1_500_000_000), Ok(1 << 40)));
         assert!(size("2g").is_err_and(|error| error.contains("2GiB") && error.contains("2GB")));
-        for text in ["", "1,5GiB", "-1", "17EiB", "GiB", "2 GiB each"] {
+        for text in ["", "1.5", "1,5GiB", "-1", "17EiB", "GiB", "2 GiB each"] {
             assert!(size(text).is_err(), "{text}");
         }
     }

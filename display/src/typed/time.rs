@@ -37,6 +37,11 @@ pub fn time(text: &str, now: UnixTime, zones: Zones<'_>) -> Result<UnixTime, Str
     if span != "0" && super::duration(&span.to_ascii_lowercase()).is_ok() {
         return super::duration(span).map(|duration| now - duration);
     }
+    // `date +%s` and Git count seconds, which have had ten digits since 2001.
+    let seconds = text.trim_start_matches('@').split(' ').next().filter(|word| word.len() == 10);
+    if let Some(seconds) = seconds.and_then(|word| word.parse::<u64>().ok()) {
+        return Ok(UnixTime(seconds * 1_000_000));
+    }
     let at = match text.parse() {
         Ok(at) => at,
         Err(_) => in_zone(text, now, zones)?,
@@ -57,7 +62,8 @@ pub fn system_zones(name: Option<&str>, near: UnixTime) -> Option<i32> {
 /// Parses a time whose zone is a word of its own, or is missing.
 fn in_zone(text: &str, now: UnixTime, zones: Zones<'_>) -> Result<Timestamp, String> {
     let invalid = || {
-        "not a time; write it like 2027-03-01T14:05:00Z, or as a duration before now, such as 10m"
+        "not a time; give a date, a time of day and a zone, as in 2027-03-01T14:05Z, or a duration \
+         before now, such as 10m"
             .to_owned()
     };
     let words = text.split_whitespace().map(|word| word.trim_end_matches(','));
@@ -165,6 +171,8 @@ mod tests {
             "Mar 01, 10:35:00 UTC-3:30",
             "Mar 01, 23:05:00 UTC+9",
             "14:05 UTC",
+            "@1803909900",
+            "1803909900 +0100",
             "10m",
             "10 minutes ago\r",
         ] {

@@ -64,8 +64,14 @@ impl Format {
         Ok(Chunks { pieces, piece: Vec::new(), offset: 0, remaining_bytes, hash, failure })
     }
 
-    /// That [warning](Format::warning), if root could then not log in with its password.
+    /// What a file of this format would lose of `backup`, so that a restore from it is not safe:
+    /// the password of root, or that the backup may be stale.
     pub fn loss(self, backup: &Backup) -> Option<String> {
+        if self == Self::RaftKv && backup.may_be_stale {
+            let loss = "only etcd's format records that the snapshot was taken without a quorum, \
+                        so restore it as it is";
+            return Some(loss.to_owned());
+        }
         self.warning(backup).filter(|_| etcd::locks_out_root(&backup.snapshot.store))
     }
 

@@ -332,6 +332,10 @@ impl NewPassword {
         if password.expose().is_empty() {
             return Err(CliError::usage("the password is empty; give one, or use --no-password"));
         }
+        let text = &*String::from_utf8_lossy(password.expose());
+        if text.trim() != text || !raft_kv_display::escape::first_hidden(text).is_empty() {
+            super::output::warn("the password has an invisible character, or a blank at one end");
+        }
         Ok(Some(password))
     }
 }

@@ -9,8 +9,11 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use raft_kv_client::{Client, ClientError, Lease};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
+use raft_kv_core::request::Request;
 use serde_json::json;
 use std::ffi::OsString;
+use std::time::Duration;
+use tokio::time::timeout;
 
 pub(super) const LOCK_EXAMPLES: &str = "\
 Examples:
@@ -98,6 +101,11 @@ pub(super) async fn elect(
     }
 }
 
+const LOST: &str = "lock_lost";
+
+/// How long a lost lock waits to learn that its credential has ended. A node says that at once.
+const REASON_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Holds a lock, or a leadership if there is a `value`, with a lease that it revokes in any case.
 async fn contend(
     name: Bytes,
@@ -108,6 +116,13 @@ async fn contend(
 ) -> Result<(), CliError> {
     let lease = client.lease(holder.ttl).await?;
     let result = hold(name, value, &holder.command, &lease, client, output).await;
+    if matches!(result, Err(CliError::Other { code: LOST, .. }))
+        && let Ok(Err(ClientError::Api(error @ (Error::Denied { .. } | Error::Auth { .. })))) =
+            timeout(REASON_TIMEOUT, client.request(Request::Status)).await
+    {
+        let message = format!("lock lost: {error}");
+        return Err(CliError::reworded(&error.into(), message));
+    }
     if !lease.is_lost() {
         match client.revoke(lease.id()).await {
             Ok(_) | Err(ClientError::Api(Error::LeaseNotFound)) => {}
@@ -176,5 +191,5 @@ fn lost(when: &str) -> CliError {
         "lock lost {when}: its key was deleted, or its lease could not be renewed in time; check \
          the cluster, or raise --ttl"
     );
-    CliError::Other { code: "lock_lost", message, exit_code: 1 }
+    CliError::Other { code: LOST, message, exit_code: 1 }
 }

@@ -18,7 +18,7 @@ use raft_kv_core::request::{Reply, Request, Response, Status, TxnLimits};
 use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::text::shell;
 use raft_kv_core::time::UnixTime;
-use raft_kv_net::clock::wall_time;
+use raft_kv_net::clock::{format_time, wall_time};
 
 /// The step that the progress line names.
 pub(super) const READING: &str = "Reading revisions";
@@ -149,7 +149,9 @@ impl<'a> Past<'a> {
     async fn look_up(&mut self, keys: &KeyRange, moment: Moment) -> Result<Revision, CliError> {
         let read = |moment| Read::Changes(ChangeQuery::resolving(keys, moment));
         let exact = |page: ChangePage| {
-            let advise = |reason| refusal(format!("{reason}; give a revision instead"));
+            let time =
+                if let Moment::Time(time) = moment { format_time(time) } else { String::new() };
+            let advise = |reason| refusal(format!("{time}: {reason}; give a revision instead"));
             moment.exact(&page, wall_time()).map_err(advise)
         };
         self.state = None;

@@ -2,14 +2,15 @@
 //! their bytes have left the nodes' files.
 
 use super::error::CliError;
-use super::output::{Output, count_keys, escape};
+use super::output::{Output, count_keys, escape, warn};
 use super::question::ask;
 use super::shared::EXIT_OTHER;
 use super::survey::Survey;
 use super::values::bytes;
 use clap::Args;
 use raft_kv_client::Client;
-use raft_kv_core::api::{KeyRange, Range};
+use raft_kv_client::ClientError;
+use raft_kv_core::api::{ChangePage, ChangeQuery, KeyRange, Range, Read};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::request::{Request, Status};
 use serde_json::json;
@@ -61,6 +62,13 @@ pub(super) async fn run(
     let keys = key.map(bytes).map(if prefix { KeyRange::Prefix } else { KeyRange::Key });
     if keys.as_ref().is_some_and(|keys| keys.start().is_empty()) {
         return Err(CliError::usage("the key is empty; to remove all history, give none"));
+    }
+    if let Some(keys) = &keys
+        && !has_history(keys, client).await.unwrap_or(true)
+    {
+        let advice = if prefix { "" } else { ", or add --prefix" };
+        let key = escape(keys.start());
+        warn(&format!("the history has no change of {key}; check its spelling{advice}"));
     }
     if !yes && !ask(&question(keys.as_ref())) {
         let message = "not confirmed, so nothing was removed; answer y, or add --yes".to_owned();
@@ -148,6 +156,19 @@ async fn status_of(survey: &mut Survey, id: NodeId) -> Option<Status> {
 fn list(nodes: &[NodeId]) -> String {
     let ids = Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", ");
     format!("{} {ids}", if nodes.len() == 1 { "node" } else { "nodes" })
+}
+
+/// Whether the history has a change of `keys`. The files may have values that are older still.
+async fn has_history(keys: &KeyRange, client: &Client) -> Result<bool, ClientError> {
+    let mut next = Some(ChangeQuery::new(keys.clone(), None));
+    while let Some(query) = next {
+        let page: ChangePage = client.call(Read::Changes(query.clone())).await?;
+        if !page.changes.is_empty() {
+            return Ok(true);
+        }
+        next = query.after(&page);
+    }
+    Ok(false)
 }
 
 fn question(keys: Option<&KeyRange>) -> String {

@@ -131,7 +131,7 @@ impl LossArgs {
             return Ok(());
         }
         Err(format!(
-            "nothing was written, because the conversion would lose access; correct that, or add \
+            "nothing was written, because the conversion is not faithful; correct that, or add \
              --lossy: {}",
             losses.join("; also, ")
         ))

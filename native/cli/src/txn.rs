@@ -6,6 +6,7 @@ use super::values::read_text;
 use raft_kv_client::Client;
 use raft_kv_core::api::{Item, Op, OpResult, Txn, TxnResult};
 use raft_kv_core::wire::CLIENT_FRAME_BYTES_CEILING;
+use raft_kv_display::escape::first_hidden;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
@@ -21,7 +22,8 @@ Executes "success" if all comparisons hold. Otherwise executes "failure" and exi
   comparison  keys, target, and "relation": "equal" (default), "not_equal", "greater" or "less"
   target      {"value": V}, {"version": N}, {"create_revision": N}, {"mod_revision": N} or
               {"lease": ID}; a missing key has version 0
-  put         key, value, and optionally "lease": ID and "previous": true
+  put         key, value, and optionally "lease": ID and "previous": true; a value of null
+              keeps the current one
   delete      keys, and optionally "previous": true
   range       keys, and optionally "revision", "limit", "keys_only" and "count_only"
   txn         a nested transaction"#;
@@ -42,12 +44,7 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let input = read_text(CLIENT_FRAME_BYTES_CEILING)?;
     let txn: Txn = serde_json::from_str(&input).map_err(|error| {
-        let line = input.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
-        let found = line.get(error.column().saturating_sub(1)..).and_then(|it| it.chars().next());
-        let found = found.filter(|c| error.is_syntax() && !c.is_ascii_graphic());
-        let found =
-            found.map_or_default(|c| format!(", which has the character {}", c.escape_unicode()));
-        let problem = escape(error.to_string().as_bytes()) + &found;
+        let problem = escape(error.to_string().as_bytes()) + &first_hidden(&input);
         CliError::usage(format!("invalid transaction ({problem}); see raft-cli txn --help"))
     })?;
     if deletes_all(&txn) && !allow_delete_all {

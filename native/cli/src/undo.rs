@@ -254,6 +254,10 @@ impl<'a> Run<'a> {
             })?;
         }
         let mut header = Header { origin: past.origin(), ..Header::new(cluster, &selection) };
+        if let runs @ [_, _, ..] = &selection.filter.revisions[..] {
+            header.title =
+                format!("Undo revisions {}", revisions(runs).replace(&u64::MAX.to_string(), ""));
+        }
         let mut draft = Draft::new(path, limits);
         let mut review = Review::default();
         let add_part = |part: Vec<Step>| {

@@ -342,7 +342,9 @@ impl NodeOptions {
         }
         if !self.profile.is_valid() {
             return Err(format!(
-                "the name or the client addresses are unusable; give at most {} printable bytes",
+                "the name {:?} or the client addresses are unusable; give at most {} printable \
+                 bytes",
+                self.profile.name,
                 Profile::BYTES_MAX
             ));
         }

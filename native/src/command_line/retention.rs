@@ -28,6 +28,7 @@ impl FromStr for Bound {
             (Ok(age), _) => Ok(Self::Age(age)),
             (_, Ok(bytes)) => Ok(Self::Bytes(bytes)),
             (Err(error), _) if ends_in_m => Err(format!("{error}, or {text}iB for a size")),
+            (_, Err(error)) if error.contains("ambiguous") => Err(error),
             _ => {
                 Err("not a duration or a size; write it like 30s, 1h30m, 7d, 256MiB or off".into())
             }

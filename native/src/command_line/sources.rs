@@ -9,6 +9,7 @@ use crate::error::ExitError;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
+use raft_kv_display::escape;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -166,11 +167,7 @@ fn from_file(node: &Command, path: &Path) -> Result<BTreeMap<String, Setting>, E
     let table: Table = text.parse().map_err(|error: toml::de::Error| {
         let offset = error.span().map_or(0, |span| span.start);
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
-        let mut problem = error.message().replace('\n', ", ");
-        let written = text.lines().nth(line - 1).unwrap_or_default();
-        if let Some(c) = written.chars().find(|c| !c.is_ascii() && !c.is_alphanumeric()) {
-            problem += &format!(", and the line has the character {}", c.escape_unicode());
-        }
+        let problem = error.message().replace('\n', ", ") + &escape::first_hidden(&text);
         ExitError::usage(format!(
             "invalid TOML in {source}, line {line} ({problem}); write lines like id = 1 or \
              data-dir = \"data\""

@@ -51,13 +51,17 @@ fn idle_watch_ends_when_its_certificate_is_revoked_and_says_so() {
     cluster.start_node(1);
     save(&cluster, "ann", &named(&authority(&cluster), "ann", 2));
     let mut watch = watch_as(&cluster, "ann");
+    let mut lock = Node::spawn(&mut command_as(&cluster, "ann", "lock job --ttl 3"));
+    wait_until("the lock is held", || !lock.lines.all().is_empty());
 
     // The second list in the file counts too.
     let first = fs::read(&list).unwrap();
     revoke(&cluster.dir().join("second"), 2);
     fs::write(&list, [first, fs::read(cluster.dir().join("second")).unwrap()].concat()).unwrap();
-    assert_eq!(watch.wait(), 7);
-    assert!(watch.diagnostics.all().concat().contains("revoked"));
+    for command in [&mut watch, &mut lock] {
+        assert_eq!(command.wait(), 7);
+        assert!(command.diagnostics.all().concat().contains("revoked"));
+    }
     let refused = run_as(&cluster, "ann", "get key");
     assert!(refused.code == 7 && refused.stderr.contains("revoked"), "{refused:?}");
 }

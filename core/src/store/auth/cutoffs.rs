@@ -1,6 +1,7 @@
 //! Keeps the certificates of a deleted user from working for a new user of that name.
 
 use crate::api::{AuthChange, Name, ROOT};
+use crate::binary;
 use crate::store::auth::Auth;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,17 @@ impl Auth {
         }
     }
 
+    /// The deleted users, for a format that has no place of its own for them.
+    pub fn encode_cutoffs(&self) -> Option<Vec<u8>> {
+        (self.cutoffs != Cutoffs::default()).then(|| binary::encode(&[], &self.cutoffs))
+    }
+
+    /// Adds what [`Auth::encode_cutoffs`] has returned. `None` if `bytes` are something else.
+    pub fn with_cutoffs(self, bytes: &[u8]) -> Option<Self> {
+        let (cutoffs, []) = binary::take(bytes)? else { return None };
+        Some(Self { cutoffs, ..self })
+    }
+
     /// Takes the users and roles of `stored`, whose encoding has no cutoffs.
     pub(in crate::store) fn restore_users(&mut self, stored: Self) {
         *self = Self { cutoffs: std::mem::take(&mut self.cutoffs), ..stored };
@@ -74,6 +86,7 @@ mod tests {
         }
         change(add("10"), 5_000);
         assert!(auth.cutoffs.by_name.len() <= DELETED_MAX + 2);
+        let auth = Auth::default().with_cutoffs(&auth.encode_cutoffs().unwrap()).unwrap();
         let is_void = |name, issued_at| auth.is_of_deleted_user(name, UnixTime(issued_at));
         assert!(is_void("10", 9) && !is_void("10", 100) && !is_void("old", 0));
     }

@@ -96,8 +96,11 @@ impl Keys {
         let Some(path) = file else { return Ok(Self::default()) };
         let read = || {
             let text = raft_kv_text::read(File::open(path)?, 1 << 20)?;
-            let file = IdentityFile::from_buffer(text.as_bytes())?;
-            file.into_identities().map_err(io::Error::other)
+            let lines = Vec::from_iter(text.lines().map(str::trim)).join("\n");
+            let identities = IdentityFile::from_buffer(lines.as_bytes())?.into_identities();
+            let identities =
+                Some(identities.map_err(io::Error::other)?).filter(|it| !it.is_empty());
+            identities.ok_or_else(|| io::Error::other("no line of it is a private key"))
         };
         let identities = read().map_err(|error| {
             let path = path.display();

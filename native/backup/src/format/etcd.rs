@@ -56,6 +56,9 @@ struct Extension {
     /// The very cluster that wrote the file. Release 0.4 left it out.
     #[prost(message, optional, tag = "4")]
     origin: Option<Origin>,
+    /// The deleted users, whose certificates must stay invalid.
+    #[prost(bytes = "vec", optional, tag = "5")]
+    cutoffs: Option<Vec<u8>>,
 }
 
 /// What a restore needs to know about its source, in order to replace it.

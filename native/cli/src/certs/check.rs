@@ -12,7 +12,7 @@ Examples:
   raft-cli certs check --ca-file /etc/etcd/ca.crt /etc/etcd/*.crt clients/*.pem
 Run it before a move from etcd, with the certificates of all members and clients. Each file has one
 certificate, followed by any intermediate CAs. If NAME.key is beside NAME.crt, it is checked too.
-Exits with 1 if a node would refuse any of them.";
+Exits with 1 if a node would refuse any of them. Revocation lists are not checked.";
 
 pub(super) fn run(
     files: &[PathBuf],
@@ -42,6 +42,7 @@ fn check(ca: &Pem, path: &Path) -> Result<Uses, TlsError> {
 fn describe(uses: &Uses) -> String {
     match uses {
         Uses::Authority => "is a trusted CA, which no client or node can present as its own".into(),
+        Uses::Monitor => "works only for metrics and health".into(),
         Uses::Server => "works for a node's client port, but not for a peer or a client".into(),
         Uses::Client { name, is_server } => {
             let user = name.as_ref().map_or(String::new(), |name| format!(", as user {name:?}"));

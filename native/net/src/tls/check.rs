@@ -23,6 +23,8 @@ pub enum Uses {
     },
     /// Only a server can present it.
     Server,
+    /// It gives access only to metrics and health.
+    Monitor,
 }
 
 /// Verifies the chain in `certificate` against the CAs in `ca`, as a node and its clients do. Also
@@ -46,6 +48,7 @@ pub fn check(ca: &Pem, certificate: &Pem, key: Option<Pem>) -> Result<Uses, TlsE
     });
     let is_server = as_server.is_ok() && parsed.as_ref().is_some_and(|it| it.has_hosts);
     let uses = match as_client {
+        Ok(()) if parsed.as_ref().is_some_and(RemoteCertificate::is_monitor) => Uses::Monitor,
         Ok(()) => Uses::Client { name: parsed.and_then(|it| it.name().map(Into::into)), is_server },
         Err(_) if is_server => Uses::Server,
         Err(error) => {

@@ -121,12 +121,15 @@ impl Pem {
     }
 
     /// Says what the file is if it is the wrong kind, and else that it `lacks` something.
-    fn problem(&self, lacks: &str) -> String {
+    pub(super) fn problem(&self, lacks: &str) -> String {
         let text = String::from_utf8_lossy(&self.bytes);
         let labels = text.lines().filter_map(|line| line.strip_prefix("-----BEGIN "));
         let labels = Vec::from_iter(labels.filter_map(|line| line.strip_suffix("-----")).take(3));
         match (raft_kv_text::describe(&self.bytes), &labels[..]) {
             (Some(kind), []) => format!("{} is {kind}", self.source),
+            (None, []) if text.contains("-\0-") => {
+                format!("{} is UTF-16 without a byte order mark", self.source)
+            }
             (None, []) => format!("{} {lacks}", self.source),
             (_, labels) => format!("{} {lacks} (it has {:.200})", self.source, labels.join(", ")),
         }

@@ -183,8 +183,8 @@ impl ExtendedKeyUsageValidator for ClientOrAnyUsage {
 /// file, and it can only take access away. rustls would also reject lists of version 1.
 fn revoked_serials(file: &Pem) -> Result<BTreeSet<BigUint>, TlsError> {
     let unusable = || {
-        let source = &file.source;
-        TlsError(format!("{source} is not a revocation list; give a CRL in PEM or DER format"))
+        let problem = file.problem("is not a revocation list");
+        TlsError(format!("{problem}; give a CRL in PEM or DER format"))
     };
     let lists = CertificateRevocationListDer::pem_slice_iter(&file.bytes);
     let mut lists: Vec<_> = lists.collect::<Result<_, _>>().unwrap_or_default();

@@ -3,6 +3,7 @@
 use super::flags::{self, Flag, Treatment};
 use super::yaml;
 use crate::command_line::config_file;
+use raft_kv_display::escape::first_hidden;
 use raft_kv_display::typed;
 use saphyr::Yaml;
 use std::collections::BTreeMap;
@@ -124,7 +125,8 @@ impl Settings {
     fn read_file(&mut self, file: &str) -> Result<(), String> {
         let unusable = |problem: &dyn Display| format!("cannot read {file} ({problem}); check it");
         let text = config_file::read(Path::new(file)).map_err(|error| unusable(&error))?;
-        self.read_section(file, "", &yaml::load(&text).map_err(|error| unusable(&error))?)
+        let map = yaml::load(&text).map_err(|error| unusable(&(error + &first_hidden(&text))))?;
+        self.read_section(file, "", &map)
     }
 
     fn read_section(&mut self, file: &str, section: &str, map: &Yaml<'_>) -> Result<(), String> {

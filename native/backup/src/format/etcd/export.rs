@@ -39,6 +39,7 @@ pub(crate) fn encode<'a>(
         bcrypt_cost: store.auth().bcrypt_cost(),
         first_cluster: first_cluster.0,
         origin: Some(origin),
+        cutoffs: store.auth().encode_cutoffs(),
     };
     bbolt::write(|| buckets(store, &extension, failure.clone()), on_measured)
 }

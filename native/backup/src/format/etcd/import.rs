@@ -197,8 +197,12 @@ impl<F: Read + Seek> Decoder<'_, F> {
         let hashes = || tables.users.values().flat_map(|user| &user.password_hash);
         let costs = hashes().filter_map(password::bcrypt_cost_of);
         let cost = costs.filter(|it| BCRYPT_COSTS.contains(it)).fold(BCRYPT_COST_DEFAULT, u32::max);
-        tables.bcrypt_cost = extension.map_or(Some(cost), |it| it.bcrypt_cost);
-        Auth::from_tables(tables).map_err(|error| FormatError::Incompatible(error.to_string()))
+        tables.bcrypt_cost = extension.as_ref().map_or(Some(cost), |it| it.bcrypt_cost);
+        let auth = Auth::from_tables(tables);
+        let auth = auth.map_err(|error| FormatError::Incompatible(error.to_string()))?;
+        let Some(cutoffs) = extension.and_then(|it| it.cutoffs) else { return Ok(auth) };
+        let corrupt = || FormatError::Corrupt("its list of deleted users is invalid".to_owned());
+        auth.with_cutoffs(&cutoffs).ok_or_else(corrupt)
     }
 
     fn roles(&mut self, tables: &mut AuthTables) -> Result<(), FormatError> {

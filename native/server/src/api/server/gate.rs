@@ -183,7 +183,11 @@ impl Connection {
         };
         let mut body = match upload.read_all(route.format == Format::Protobuf, limit, charge).await
         {
-            Err(error @ Error::TooLarge { .. }) => return login.and(Err(error)),
+            // The limit that the sender has to meet is that of the keys and values.
+            Err(Error::TooLarge { actual, .. }) => {
+                let limit = self.shared.api.inbox.limits().request_bytes_max as u64;
+                return login.and(Err(Error::TooLarge { limit, actual }));
+            }
             body => body?,
         };
         charge.account().consumer().count_received(0, body.len());
