@@ -44,7 +44,7 @@ impl Sim {
     fn clock_error_us(&self, index: usize) -> i64 {
         let seed = mix(self.options.seed ^ ERROR_US);
         let node = &self.nodes[index];
-        let is_chosen = seed % (2 * self.options.nodes.max(1) as u64) == index as u64;
+        let is_chosen = seed % (2 * self.options.nodes.max(1)) == index as u64;
         if !is_chosen || self.options.has_upgrade || self.options.storage.is_none() {
             return 0;
         }

@@ -86,7 +86,7 @@ pub(super) async fn plan(
         }
         steps.extend(planner.on_response(response)?);
     }
-    let differences = Some(steps).filter(|_| bytes <= bytes_max);
+    let differences = (bytes <= bytes_max).then_some(steps);
     Ok(Comparison {
         differences,
         bytes,
