@@ -202,7 +202,7 @@ fn key_browser_obeys_the_permissions_of_a_login(page: &Page) {
     click(page, "#keys dialog", "Cancel");
 
     click(page, "#account", "Log out");
-    browser.wait_for("#login.required", TIMEOUT);
+    browser.wait_for("#login:not([hidden])", TIMEOUT);
     let content = browser.text("main") + &draft();
     for secret in ["confidential", "motto", cluster.address(2)] {
         assert!(!content.contains(secret), "{secret} remains after the log-out: {content}");
