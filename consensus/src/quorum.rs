@@ -25,7 +25,7 @@ pub(crate) fn majority_value<T: Ord + Copy>(
 ) -> Option<T> {
     let mut values: Vec<T> = voters.iter().map(|voter| value(*voter)).collect();
     if !injected(Bug::UnsortedMatchIndexes) {
-        values.sort_unstable();
+        values.sort();
     }
     // In ascending order, the last `majority` values are all at least as large as the first of
     // them.

@@ -15,6 +15,7 @@ pub use observer::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
 pub use state::{ClusterState, Fault, Member};
 
 use crate::id::NodeId;
+use crate::order::Order as _;
 use crate::time::UnixTime;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -102,7 +103,7 @@ impl Health {
 
         let all = checks.iter().map(|(_, finding)| finding);
         let mut problems: Vec<&Finding> = all.filter(|it| it.level > Level::Advice).collect();
-        problems.sort_by_key(|finding| Reverse(finding.level));
+        problems.order_by(|finding| Reverse(finding.level));
         let (level, title) = problems
             .first()
             .map_or((Level::Ok, "Healthy"), |worst| (worst.level, worst.title.as_str()));

@@ -115,6 +115,7 @@ pub mod files;
 pub mod health;
 pub mod id;
 pub mod link;
+pub mod order;
 pub mod replica;
 pub mod request;
 pub mod startup;

@@ -27,6 +27,7 @@ use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::{AlarmKind, Error, Limit};
 use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
+use raft_kv_core::order::Order as _;
 use raft_kv_core::request::{Reply, Response};
 use raft_kv_core::time::ClusterTime;
 use std::collections::{BTreeMap, BTreeSet};
@@ -272,7 +273,7 @@ impl Model {
                 // Leases end in the order in which they ran out.
                 let mut expired: Vec<LeaseId> = state.leases.keys().copied().collect();
                 expired.retain(|id| state.leases[id].left_us <= 0);
-                expired.sort_by_key(|id| state.leases[id].left_us);
+                expired.order_by(|id| state.leases[id].left_us);
                 expired.into_iter().take(EXPIRIES_MAX).for_each(|id| self.end_leases(state, &[id]));
             }
             Write::RenewAll => {
@@ -558,7 +559,7 @@ impl Model {
             }
             Read::Leases => {
                 let mut ids: Vec<LeaseId> = state.leases.keys().copied().collect();
-                ids.sort_by_key(|id| state.leases[id].left_us);
+                ids.order_by(|id| state.leases[id].left_us);
                 Reply::Leases(LeaseList { revision, ids })
             }
             Read::LeasePage { owner, after } => {

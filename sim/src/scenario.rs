@@ -10,6 +10,7 @@ use crate::random::mix;
 use crate::sometimes::Sometimes;
 use crate::trace::{print_report, print_run};
 use crate::{disasters, standalone};
+use raft_kv_core::order::Order as _;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use serde::{Deserialize, Serialize};
@@ -84,7 +85,7 @@ impl Scenario {
 
     /// Sorts the commands by time. The sort is stable.
     pub fn sort(&mut self) {
-        self.commands.sort_by_key(|(at, _)| *at);
+        self.commands.order_by(|(at, _)| *at);
     }
 
     /// Returns a simulation at the start of this run.

@@ -181,7 +181,7 @@ fn gzip(content: &[u8], profile: Profile) -> Vec<u8> {
         }
         Profile::Dist => {
             let options = zopfli::Options {
-                iteration_count: NonZeroU64::MIN,
+                iteration_count: NonZeroU64::new(3).expect("it is above zero"),
                 // The module's functions differ so much that the default of 15 costs 11 KB.
                 maximum_block_splits: 200,
                 ..Default::default()

@@ -5,6 +5,7 @@ use super::{Finding, Level, list_nodes, recovery, worst};
 use crate::api::{BackupRecord, Backups};
 use crate::error::Limit;
 use crate::id::{Index, NodeId};
+use crate::order::Order as _;
 use crate::request::Wait;
 use crate::request::{FullDisk, StateCheckResult, Status};
 use crate::telemetry::bundle::Diagnostics;
@@ -172,7 +173,7 @@ fn incidents(state: &ClusterState) -> Finding {
         Level::Advice.because("", found, "repeat any writes that came after that backup")
     }));
     // A crash loop must not hide the others.
-    problems.sort_by_key(|finding| Reverse(finding.level));
+    problems.order_by(|finding| Reverse(finding.level));
     let level = problems.first().map_or(Level::Ok, |finding| finding.level);
     let problems = problems.into_iter().map(|finding| Finding { level, ..finding });
     worst(problems, "no crash loop, mass delete or restore lately")

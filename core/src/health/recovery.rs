@@ -4,6 +4,7 @@
 use super::state::ClusterState;
 use super::{Finding, Level, list_nodes};
 use crate::announcement::{ForeignNode, Relation};
+use crate::order::Order as _;
 use crate::raft::NotReady;
 use crate::request::Status;
 use std::collections::BTreeSet;
@@ -115,7 +116,7 @@ fn name(foreign_nodes: &[&ForeignNode]) -> Option<String> {
     let describe =
         |seen: &&ForeignNode| format!("node {} at {}", seen.node, seen.address.escape_debug());
     let mut names: Vec<String> = foreign_nodes.iter().map(describe).collect();
-    names.sort();
+    names.order();
     names.dedup();
     (!names.is_empty()).then(|| names.join(" and "))
 }

@@ -11,6 +11,7 @@
 
 use crate::api::UNDO_VERSION;
 use crate::id::{NodeId, Revision};
+use crate::order::Order as _;
 use crate::replica::state::State;
 use crate::replica::version::Versions;
 use crate::time::{CLOCK_TOLERANCE, Instant, UnixTime, micros};
@@ -203,7 +204,7 @@ fn other_voters<'a>(state: &'a State, versions: &'a Versions) -> impl Iterator<I
 
 /// Chooses among the `offsets` of some of `count` clocks. `earlier` was chosen the last time.
 fn agreement(mut offsets: Vec<Offset>, count: usize, earlier: Option<Offset>) -> Option<Offset> {
-    offsets.sort_unstable();
+    offsets.order();
     let spread = |window: &&[Offset]| distance(window[0], window[window.len() - 1]);
     let closest = offsets.windows(count / 2 + 1).min_by_key(spread);
     match closest.filter(|window| spread(window) <= CLOCK_TOLERANCE) {

@@ -1,6 +1,7 @@
 //! Finds the versions that refer to [large values](crate::values), to verify and repair those.
 
 use crate::api::Key;
+use crate::order::Order as _;
 use crate::store::Store;
 use crate::store::budget::WorkBudget;
 use crate::store::version::{Position, Version};
@@ -52,7 +53,7 @@ impl Store {
             found.extend(handle.map(|handle| (handle, version)));
         }
         // Of the versions that share a value, the other nodes keep the newest the longest.
-        found.sort_unstable_by_key(|(handle, version)| (handle.id, Reverse(version.position)));
+        found.order_by(|(handle, version)| (handle.id, Reverse(version.position)));
         found.dedup_by_key(|(handle, _)| handle.id);
         let name = |(handle, version): (Handle, Version<'_>)| {
             let name = ValueName { key: version.key.to_key(), position: version.position };

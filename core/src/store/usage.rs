@@ -4,6 +4,7 @@ use crate::api::{PrefixUsage, Usage};
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Limit;
+use crate::order::Order as _;
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::footprint::{ITEM_BYTES, key_bytes};
@@ -26,7 +27,7 @@ impl Store {
         let mut count = 0;
         let keep_heaviest = |parts: &mut Vec<PrefixUsage>| {
             // The sort is stable, so equal parts stay in key order.
-            parts.sort_by_key(|part| Reverse(part.quota_bytes + part.written_bytes));
+            parts.order_by(|part| Reverse(part.quota_bytes + part.written_bytes));
             parts.truncate(limits.list_keys_max);
         };
         budget.spend_bytes(prefix.len())?;

@@ -16,6 +16,7 @@
 //! bytes, so that it takes a bounded time, and leaves the rest to the next one.
 
 use crate::id::Revision;
+use crate::order::Order as _;
 use crate::values::file::ValueFile;
 use crate::values::file_set::FileSet;
 use crate::values::repair::Repairs;
@@ -144,7 +145,7 @@ pub(super) fn rewrites(
         Some(_) => rewrite.needed_bytes.saturating_mul(SHORT_DIVISOR) / rewrite.gained_bytes.max(1),
         None => rewrite.needed_bytes,
     };
-    rewrites.sort_by_key(|rewrite| (!rewrite.is_urgent, cost(rewrite)));
+    rewrites.order_by(|rewrite| (!rewrite.is_urgent, cost(rewrite)));
     rewrites
 }
 

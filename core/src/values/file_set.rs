@@ -3,6 +3,7 @@
 use crate::bytes::Bytes;
 use crate::files::{Directory, File, SharedFile};
 use crate::id::{Index, Revision};
+use crate::order::Order as _;
 use crate::values::file::{CorruptFile, ValueFile, ValueFileEntry, ValueReader};
 use crate::values::value::{Handle, Reference, ValueId};
 use serde::{Deserialize, Serialize};
@@ -190,7 +191,7 @@ impl FileSet {
         let files = Arc::make_mut(&mut self.files);
         files.retain(|file| !is_replaced(file.number()));
         files.extend(new);
-        files.sort_by_key(|file| file.first);
+        files.order_by(|file| file.first);
     }
 
     /// Counts `deaths`, whose values must all be flushed.

@@ -15,6 +15,7 @@ use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use raft_kv_core::config::Timing;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
+use raft_kv_core::order::Order as _;
 use raft_kv_core::raft::{AppendResult, Body, Configuration, Message};
 use raft_kv_core::replica::{Envelope, PeerBody};
 use raft_kv_core::time::Instant;
@@ -231,7 +232,7 @@ impl Received {
         };
         let by_majority = |voters: &BTreeSet<NodeId>| {
             let mut moments: Vec<Moment> = voters.iter().map(returned).collect();
-            moments.sort_unstable();
+            moments.order();
             moments.get(voters.len().checked_sub(1)? / 2).copied()
         };
         let sets = [&configuration.voters, &configuration.outgoing];

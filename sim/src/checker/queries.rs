@@ -3,6 +3,7 @@
 
 use crate::checker::{Checker, TrackedNode, membership};
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Term};
+use raft_kv_core::order::Order as _;
 use raft_kv_core::raft::{Configuration, HardState};
 
 impl Checker {
@@ -59,7 +60,7 @@ impl Checker {
             last = last.max(id);
             configuration_ids.push(self.chains.configured_by(id));
         }
-        configuration_ids.sort_unstable();
+        configuration_ids.order();
         configuration_ids.dedup();
         (last, configuration_ids)
     }

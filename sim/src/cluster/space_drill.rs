@@ -19,6 +19,7 @@ use raft_kv_core::api::{
 };
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{NodeId, Revision};
+use raft_kv_core::order::Order as _;
 use raft_kv_core::replica::storage::{DiskSpace, StorageInput};
 use raft_kv_core::replica::{Input, PeerBody, Replica};
 use raft_kv_core::store::Store;
@@ -262,7 +263,7 @@ impl Sim {
     fn enlarge_outvoted_disks(&mut self) {
         let reserve_of = |node: &Node| Some(node.volumes.as_ref()?.space().reserve_bytes);
         let mut reserves = Vec::from_iter(self.nodes.iter().filter_map(reserve_of));
-        reserves.sort_unstable();
+        reserves.order();
         let Some(&usual_bytes) = reserves.get(reserves.len() / 2) else { return };
         for node in &mut self.nodes {
             let is_full = node.replica().is_some_and(|replica| replica.full_disk().is_some());

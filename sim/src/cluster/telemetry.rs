@@ -1,6 +1,7 @@
 //! Records the status reports of simulated nodes, in the format that real nodes send to observers.
 
 use crate::cluster::Sim;
+use raft_kv_core::order::Order as _;
 use raft_kv_core::replica::Effects;
 use raft_kv_core::telemetry::{Collector, StatusReport};
 use raft_kv_core::time::Instant;
@@ -67,7 +68,7 @@ impl Sim {
                 at = at + IDLE_REPORT_INTERVAL;
             }
         }
-        pending.sort_unstable();
+        pending.order();
         pending.into_iter().for_each(|(at, index)| self.report_at(index, at));
     }
 

@@ -11,6 +11,7 @@ use crate::linearizability::{Call, Operation, Outcome};
 use raft_kv_core::api::Condition;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Index, Revision};
+use raft_kv_core::order::Order as _;
 use std::collections::BTreeMap;
 
 /// A set or delete that changed its key according to the committed log.
@@ -55,7 +56,7 @@ pub fn certify(history: &[Operation], effects: &[Effect]) -> Result<Unknown, Str
         let returned = operation.returned.filter(|_| operation.result.is_some());
         events.extend(returned.map(|at| (at.max(operation.invoked), true, number)));
     }
-    events.sort_unstable();
+    events.order();
     // `latest` is the highest linearization point among the operations that have returned. An
     // operation's floor is the value of `latest` when it was invoked.
     let mut latest = Revision(0);
@@ -157,7 +158,7 @@ fn match_unknown_writes(
         .filter(|(operation, _)| operation.returned.is_none() && operation.call != Call::Get)
         .collect();
     // Among identical requests, use the earliest invoked first.
-    unknown.sort_by_key(|(_, floor)| *floor);
+    unknown.order_by(|(_, floor)| *floor);
     let all = unknown.len() as u64;
     for effect in effects.iter().filter(|effect| !claimed.contains_key(&effect.revision)) {
         let position = unknown.iter().position(|(operation, floor)| {

@@ -4,6 +4,7 @@ use crate::linearizability::{Call, Operation, Outcome, Violation};
 use raft_kv_core::api::Condition;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::Revision;
+use raft_kv_core::order::Order as _;
 use std::collections::BTreeSet;
 
 /// The step limit for one key. Reaching it takes a few seconds and a few hundred megabytes of
@@ -95,8 +96,8 @@ impl<'a> Search<'a> {
             events.push((operation.invoked, false, number));
             events.push(((*latest).max(operation.invoked), true, number));
         }
-        events.sort_unstable();
-        unknown.sort_by_key(|number| candidates[*number].operation.invoked);
+        events.order();
+        unknown.order_by(|number| candidates[*number].operation.invoked);
         let mut returns = vec![0; candidates.len()];
         for (position, (_, is_return, operation)) in events.iter().enumerate() {
             if *is_return {
@@ -287,7 +288,7 @@ fn candidates<'a>(operations: &[&'a Operation]) -> Vec<Candidate<'a>> {
             written.push(value);
         }
     }
-    written.sort_unstable();
+    written.order();
     written.dedup();
     // The extra slot is shared by all values that were never written.
     let mut usage = vec![ValueUsage::default(); written.len() + 1];

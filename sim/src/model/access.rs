@@ -11,6 +11,7 @@ use raft_kv_core::api::{
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::AuthError;
 use raft_kv_core::id::LeaseId;
+use raft_kv_core::order::Order as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 const ROOT: &str = "root";
@@ -254,7 +255,7 @@ impl Rules {
             }
             AuthQuery::Role(name) => {
                 let mut all = self.roles.get(name).ok_or(AuthError::RoleNotFound)?.clone();
-                all.sort_by_key(|it| it.keys.start().clone());
+                all.order_by(|it| it.keys.start().clone());
                 AuthInfo::Permissions(all)
             }
         })

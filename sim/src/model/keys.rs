@@ -6,6 +6,7 @@ use raft_kv_core::api::{
 };
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClaimId, LeaseId, Revision};
+use raft_kv_core::order::Order as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -128,9 +129,9 @@ pub(super) fn range<'a>(keys: &'a Keys, range: &Range, revision: Revision) -> Ra
         SortBy::Value => (0, item.value.as_ref()),
     };
     if range.descending {
-        items.sort_by_key(|item| std::cmp::Reverse(field(item)));
+        items.order_by(|item| std::cmp::Reverse(field(item)));
     } else {
-        items.sort_by_key(field);
+        items.order_by(field);
     }
     let limit = range.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX);
     let selected = items.len();

@@ -4,6 +4,7 @@ use crate::model::{ITEM_BYTES, LEASE_GAP_MAX_US, Model, SECOND_US, State};
 use raft_kv_core::api::{LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage};
 use raft_kv_core::error::Limit;
 use raft_kv_core::id::LeaseId;
+use raft_kv_core::order::Order as _;
 use raft_kv_core::request::Reply;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -84,7 +85,7 @@ impl Model {
     pub(super) fn lease_usage(&self, state: &State) -> LeaseUsage {
         let mut owners = state.owners();
         let count = owners.len() as u64;
-        owners.sort_by_key(|it| Reverse(it.leases));
+        owners.order_by(|it| Reverse(it.leases));
         owners.truncate(self.limits.list_keys_max);
         if self.nearest_limit(state) == Limit::Quota {
             owners.iter_mut().for_each(|it| it.quota_bytes = it.leases * ITEM_BYTES as u64);

@@ -9,6 +9,7 @@ use raft_kv_core::archive::{LogPage, Point};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, Revision};
+use raft_kv_core::order::Order as _;
 use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::request::{Reply, Response};
 use raft_kv_core::time::{CLOCK_TOLERANCE, UnixTime};
@@ -220,7 +221,7 @@ impl Model {
             }
         }
         let (count, mut parts) = (parts.len() as u64, Vec::from_iter(parts.into_values()));
-        parts.sort_by_key(|part| Reverse(part.quota_bytes + part.written_bytes));
+        parts.order_by(|part| Reverse(part.quota_bytes + part.written_bytes));
         parts.truncate(self.limits.list_keys_max);
         Usage { revision: state.revision, since, total, parts, count }
     }

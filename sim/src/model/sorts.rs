@@ -8,6 +8,7 @@ use crate::model::{Model, contains};
 use raft_kv_core::api::{Op, OpResult, Range, RangeResult, Read, SortBy, Txn, TxnResult, Write};
 use raft_kv_core::config::SMALL_BYTES_MAX;
 use raft_kv_core::error::Error;
+use raft_kv_core::order::Order as _;
 use raft_kv_core::request::{Reply, Response};
 
 impl Model {
@@ -77,7 +78,7 @@ impl Model {
         let values = items.iter().filter_map(|item| item.value.as_ref());
         let mut lengths = Vec::from_iter(values.map(|value| value.len()));
         lengths.retain(|length| *length > SMALL_BYTES_MAX);
-        lengths.sort_unstable();
+        lengths.order();
         // Besides the result, it holds the value that tells whether more follow, and a candidate.
         let count = range.limit.map_or(u64::MAX, |limit| limit.saturating_add(2));
         lengths.iter().rev().take(usize::try_from(count).unwrap_or(usize::MAX)).sum()

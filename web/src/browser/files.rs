@@ -2,6 +2,7 @@
 
 use super::dom::{self, Result};
 use super::{handle, notice};
+use raft_kv_core::order::Order as _;
 use wasm_bindgen::JsCast;
 use web_sys::js_sys::{Array, encode_uri_component};
 use web_sys::{
@@ -36,7 +37,7 @@ pub fn read_texts(list: &FileList, on_texts: Box<dyn FnOnce(Texts)>) -> Result {
     if files.iter().map(|file| file.size()).sum::<f64>() > TOTAL_BYTES_MAX as f64 {
         return notice::show(&format!("The page opens at most {} MiB.", TOTAL_BYTES_MAX >> 20));
     }
-    files.sort_by_key(|file| std::cmp::Reverse(file.name()));
+    files.order_by(|file| std::cmp::Reverse(file.name()));
     read_rest(files, Vec::new(), on_texts)
 }
 

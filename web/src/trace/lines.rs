@@ -2,6 +2,7 @@
 
 use super::replay::Replay;
 use raft_kv_check::{NodeId, Trace};
+use raft_kv_core::order::Order as _;
 
 /// The most lines of other output that are listed, which bounds the memory.
 const OTHER_LINES_MAX: usize = 2_000_000;
@@ -82,7 +83,7 @@ fn other_lines(trace: &Trace, texts: &[String]) -> Vec<Vec<Line>> {
     let mut room = OTHER_LINES_MAX;
     let mut files = Vec::new();
     for (file, (text, mut events)) in texts.iter().zip(events).enumerate() {
-        events.sort_unstable();
+        events.order();
         let mut events = events.into_iter().peekable();
         let mut lines = Vec::new();
         let mut offset = 0;

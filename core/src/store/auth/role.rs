@@ -2,6 +2,7 @@
 
 use crate::api::{Access, End, FIRST_KEY, KeyRange, Permission};
 use crate::bytes::Bytes;
+use crate::order::Order as _;
 use serde::{Deserialize, Serialize};
 
 /// Turns a prefix into the range that etcd's clients send for it, so that either API can revoke
@@ -57,7 +58,7 @@ pub(super) struct Role {
 
 impl From<Vec<Permission>> for Role {
     fn from(mut permissions: Vec<Permission>) -> Self {
-        permissions.sort_by(|a, b| a.keys.start().cmp(b.keys.start()));
+        permissions.order_by(|permission| permission.keys.start().clone());
         permissions.shrink_to_fit();
         let all_but = |excluded| {
             let included = permissions.iter().filter(|permission| permission.access != excluded);

@@ -7,6 +7,7 @@ use crate::api::{LeasePage, LeaseUsage, ListedLease, Name, OwnedLeases, OwnerFil
 use crate::config::Limits;
 use crate::error::Limit;
 use crate::id::LeaseId;
+use crate::order::Order as _;
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::footprint::{ITEM_BYTES, LEASE_BYTES};
@@ -69,7 +70,7 @@ impl Store {
     ) -> Result<LeaseUsage, ReadError> {
         budget.spend(self.leases.owners.len())?;
         let mut all: Vec<_> = self.leases.owners.iter().collect();
-        all.sort_unstable_by_key(|&(owner, leases)| (Reverse(leases), owner));
+        all.order_by(|&(owner, leases)| (Reverse(leases), owner));
         let owners = all.iter().take(limits.list_keys_max).map(|&(owner, &leases)| OwnerUsage {
             owner: owner.as_deref().cloned(),
             leases,

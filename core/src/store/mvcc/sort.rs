@@ -6,6 +6,7 @@
 
 use crate::api::{Failure, Item, Range};
 use crate::bytes::Bytes;
+use crate::order::Order as _;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::page::Page;
 use crate::store::version::Version;
@@ -104,7 +105,7 @@ fn held_bytes_max(
 ) -> usize {
     let counted = versions.iter().filter(|version| counts(**version));
     let mut lengths = Vec::from_iter(counted.map(|version| version.value_bytes()));
-    lengths.sort_unstable();
+    lengths.order();
     lengths.iter().rev().take(count + 1).sum()
 }
 

@@ -174,7 +174,7 @@ impl Leader {
         let stored =
             |&node| if node == now.id { last } else { self.acknowledged(term, node).min(last) };
         let mut stored = Vec::from_iter(trace.nodes.iter().map(stored));
-        stored.sort_unstable();
+        stored.sort();
         let (on_all, on_majority) = (stored[0], stored[(nodes - 1) / 2]);
         let replicas = stored.iter().filter(|index| **index >= commit).count();
         if commit > on_majority {

@@ -247,7 +247,7 @@ impl Replication {
             None => 0,
         };
         let mut stored = Vec::from_iter(moment.trace.nodes.iter().map(stored));
-        stored.sort_unstable();
+        stored.sort();
         let on_majority = stored[stored.len() - moment.trace.majority()];
         if on_majority <= commit || moment.node.log.term_at(on_majority) != Some(term) {
             return;

@@ -6,6 +6,7 @@ use raft_kv_core::api::{LeaseInfo, RangeResult, Read};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::LeaseId;
+use raft_kv_core::order::Order as _;
 use raft_kv_core::request::Reply;
 use raft_kv_display::value::Value;
 
@@ -55,7 +56,7 @@ pub(super) async fn load(client: Client, filter: LeaseFilter) -> Result<LeasePag
             let reply = client.read(Read::Leases).await?;
             let Reply::Leases(mut list) = reply else { return Err(unexpected_reply()) };
             // In the order of expiry, every renewal would move a lease to another page.
-            list.ids.sort_unstable();
+            list.ids.order();
             page.pages = list.ids.len().div_ceil(PAGE_LEASES);
             page.index = index.min(page.pages.saturating_sub(1));
             let ids = list.ids.chunks(PAGE_LEASES).nth(page.index).unwrap_or_default();

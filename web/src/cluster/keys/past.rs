@@ -8,6 +8,7 @@ use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::{Baseline, Goal, Planner, Selection, Step};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
+use raft_kv_core::order::Order as _;
 use raft_kv_core::request::{Consistency, Reply, Request, TxnLimits};
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_display::typed;
@@ -60,7 +61,7 @@ pub(super) async fn compare(
 ) -> Result<Comparison, Error> {
     let (all, limits) = (Selection::new(Goal::Revert(since), keys), TxnLimits::default());
     let mut found = plan(&client, all, limits, Consistency::Local, COMPARED_BYTES_MAX).await?;
-    found.differences.iter_mut().for_each(|steps| steps.sort_by_key(|step| step.key.clone()));
+    found.differences.iter_mut().for_each(|steps| steps.order_by(|step| step.key.clone()));
     Ok(found)
 }
 

@@ -2,6 +2,7 @@
 
 use raft_kv_core::error::Error;
 use raft_kv_core::id::NodeId;
+use raft_kv_core::order::Order as _;
 use raft_kv_core::telemetry::ClientUsage;
 use raft_kv_core::time::Instant;
 use std::cmp::Reverse;
@@ -52,7 +53,7 @@ impl Clients {
         };
         let mut all: Vec<_> = self.nodes.keys().flat_map(of).collect();
         all.retain(|(_, rates)| rates.weight() > 0);
-        all.sort_by_key(|(_, rates)| Reverse(rates.weight()));
+        all.order_by(|(_, rates)| Reverse(rates.weight()));
         all
     }
 }

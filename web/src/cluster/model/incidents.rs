@@ -7,6 +7,7 @@ use super::window::Window;
 use super::{format, load};
 use raft_kv_core::health::{capitalize, list_nodes};
 use raft_kv_core::id::{NodeId, Term};
+use raft_kv_core::order::Order as _;
 use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::mass_delete::MassDelete;
 use raft_kv_core::telemetry::node_history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, NodeEvent};
@@ -112,7 +113,7 @@ pub fn find(
         pause: election.pause,
         reason: election.reason,
     }));
-    incidents.sort_by_key(|incident| incident.at);
+    incidents.order_by(|incident| incident.at);
     incidents
 }
 
@@ -136,7 +137,7 @@ fn mass_delete(event: &ClusterEvent) -> Option<Incident> {
 fn crash_loops(events: &[ClusterEvent]) -> Vec<Incident> {
     let crashes = events.iter().filter(|it| it.event == NodeEvent::Stopped { is_clean: false });
     let mut crashes = Vec::from_iter(crashes.map(|event| (event.node, event.at)));
-    crashes.sort_unstable();
+    crashes.order();
     let runs = crashes.chunk_by(|one, next| one.0 == next.0 && next.1 - one.1 < FAILOVER_WINDOW);
     let loops = runs.filter(|run| run.len() as u64 >= CRASH_LOOP_MIN).map(|run| {
         let ((node, first), (_, last)) = (run[0], run[run.len() - 1]);

@@ -3,12 +3,13 @@
 use super::banner;
 use crate::render::vnode::VNode;
 use raft_kv_core::health::{Health, Level, capitalize};
+use raft_kv_core::order::Order as _;
 use std::cmp::Reverse;
 
 /// One list item per check, the most urgent first.
 pub fn draw(health: &Health) -> Vec<VNode> {
     let mut checks: Vec<_> = health.checks.iter().collect();
-    checks.sort_by_key(|(_, finding)| Reverse(finding.level));
+    checks.order_by(|(_, finding)| Reverse(finding.level));
     let items = checks.into_iter().map(|(name, finding)| {
         let result = match finding.level {
             Level::Ok => "OK",

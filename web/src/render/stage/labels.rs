@@ -7,6 +7,7 @@ use crate::render::svg;
 use crate::render::vnode::VNode;
 use crate::view::geometry::{Point, Rect};
 use crate::view::scene::{Degradation, Link, Message, Scene};
+use raft_kv_core::order::Order as _;
 
 /// Steps away from a label's ideal position, in order of preference.
 const STEPS: [f64; 11] = [0.0, -1.0, 1.0, -2.0, 2.0, -3.0, 3.0, -4.0, 4.0, -5.0, 5.0];
@@ -44,7 +45,7 @@ pub(super) fn draw(scene: &Scene, options: &StageOptions) -> Vec<VNode> {
 /// Names one message of each kind: the selected one, or else the oldest with free space beside it.
 fn message_names(space: &mut FreeSpace<'_>) -> Vec<VNode> {
     let mut messages: Vec<&Message> = space.scene.messages.iter().filter(|it| !it.lost).collect();
-    messages.sort_by_key(|message| (!message.selected, message.id));
+    messages.order_by(|message| (!message.selected, message.id));
     let symbols = messages.iter().map(|message| Rect::circle(message.position, SYMBOL_RADIUS));
     space.occupied().extend(symbols);
     let (mut names, mut labels) = (Vec::new(), Vec::new());

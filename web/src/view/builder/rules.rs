@@ -7,6 +7,7 @@ use crate::simulation::selection::Selection;
 use crate::view::query;
 use raft_kv_core::config::Extensions;
 use raft_kv_core::id::NodeId;
+use raft_kv_core::order::Order as _;
 use raft_kv_sim::Options;
 
 /// The rules that the nodes follow.
@@ -41,7 +42,7 @@ pub fn rules(run: &Run, selection: Option<Selection>) -> Rules {
             recent.push(applied);
         }
     }
-    recent.sort_by_key(|applied| applied.node);
+    recent.order_by(|applied| applied.node);
     let mark = |&rule: &Rule| {
         let nodes = recent.iter().filter(|it| it.rule == rule).map(|it| it.node).collect();
         MarkedRule { rule, nodes }

@@ -12,6 +12,7 @@ use raft_kv_core::api::KeyRange;
 use raft_kv_core::client::plan::{self, Filter, Goal, Selection, Skip};
 use raft_kv_core::error::Error;
 use raft_kv_core::health::capitalize;
+use raft_kv_core::order::Order as _;
 use raft_kv_core::time::Instant;
 use raft_kv_display::escape;
 
@@ -112,7 +113,7 @@ fn preview(preview: &Preview, bulk: &Bulk, model: &Model) -> Vec<VNode> {
             let listed = if plan.has_surprises() { &plan.skipped } else { &plan.preview };
             // Every namespace has leased Events, which would push the keys that return out of view.
             let mut groups = Vec::from_iter(listed.groups());
-            groups.sort_by_key(|(action, ..)| *action == plan::Action::Skip(Skip::Leased));
+            groups.order_by(|(action, ..)| *action == plan::Action::Skip(Skip::Leased));
             for (action, count, steps) in groups {
                 rows.extend(steps.iter().map(|step| {
                     let remark = step.skip.map(|reason| reason.to_string());

@@ -8,6 +8,7 @@ use crate::cluster::model::format;
 use crate::render::vnode::VNode;
 use raft_kv_core::api::{KeyRange, PrefixUsage, Usage};
 use raft_kv_core::id::Revision;
+use raft_kv_core::order::Order as _;
 use raft_kv_display::escape;
 use std::cmp::Reverse;
 
@@ -61,7 +62,7 @@ fn usage(
         .child(fact("Counts for", &format::bytes(total.quota_bytes as f64)))
         .child(fact(since.as_deref().unwrap_or("Writes"), &format::integer(total.writes)));
     let mut largest: Vec<&PrefixUsage> = parts.iter().filter(|part| part.keys > 0).collect();
-    largest.sort_by_key(|part| Reverse(part.bytes));
+    largest.order_by(|part| Reverse(part.bytes));
     let rows = largest.into_iter().take(PARTS_MAX).map(|part| {
         let name = widgets::relative(&part.prefix, &total.prefix);
         let link = buttons.add("key-link", &name, widgets::open(part, &total.prefix));

@@ -11,6 +11,7 @@ use crate::cluster::model::format;
 use crate::render::vnode::VNode;
 use raft_kv_core::api::{Item, KeyRange};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::order::Order as _;
 use raft_kv_display::escape;
 use raft_kv_display::history::folder_length;
 
@@ -59,7 +60,7 @@ pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
     let usage = folder.sizes.value().and_then(|it| it.usage.as_ref());
     let parts = usage.filter(|_| page.next.is_none()).into_iter().flat_map(|usage| &usage.parts);
     let mut deleted: Vec<_> = parts.filter(|it| it.keys == 0 && !is_listed(&it.prefix)).collect();
-    deleted.sort_by_key(|part| &part.prefix);
+    deleted.order_by(|part| &part.prefix);
     for part in deleted.iter().take(DELETED_MAX) {
         let is_selected = location.selected() == Some(&part.prefix);
         let (labels, open) =
