@@ -94,11 +94,15 @@ impl<'de> Deserializer<'de> for Field<'_> {
     }
 
     forward_to_deserialize_any! {
-        i8 i16 i128 u64 u128 f32 f64 char unit unit_struct tuple_struct identifier ignored_any
+        i8 i16 i128 u64 u128 f32 f64 char unit_struct tuple_struct identifier ignored_any
     }
 
     integers!(deserialize_u8 visit_u8, deserialize_u16 visit_u16, deserialize_u32 visit_u32);
     integers!(deserialize_i32 visit_i32, deserialize_i64 visit_i64);
+
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_bool(self.values.flag(self.name))
