@@ -1,7 +1,7 @@
 //! Input as people type and save it, and output that is safe to read and to paste.
 
 use crate::auth::{cli, ok};
-use crate::harness::{Cluster, CommandOutput, binary};
+use crate::harness::{Cluster, CommandOutput, binary, wait_until};
 use std::fs;
 use std::process::Command;
 
@@ -84,11 +84,16 @@ fn a_printed_undo_command_selects_only_its_row() {
     let cluster = Cluster::start_with_size(1, 0);
     for (prefix, neighbour) in [("*.a/", "www.a/"), ("-\\'$x\u{202e}\n/", "-/")] {
         let keys = [format!("{prefix}1"), format!("{neighbour}1"), format!("{prefix}2")];
-        keys.iter().for_each(|key| assert_eq!(cluster.cli(["set", "--", key, "v"]).code, 0));
-        keys.iter().for_each(|key| assert_eq!(cluster.cli(["delete", "--", key]).code, 0));
-        let row =
-            cluster.cli(["history", "--prefix", "--summary", "--deletes", "--", prefix]).stdout;
-        let command = row.trim_end().rsplit('\t').next().unwrap();
+        let mut command = String::new();
+        // Deletes share a row only if they follow each other quickly.
+        wait_until("both deletes are in one row", || {
+            let run = |words: &[&str]| assert_eq!(cluster.cli(words).code, 0);
+            keys.iter().for_each(|key| run(&["set", "--", key, "v"]));
+            keys.iter().for_each(|key| run(&["delete", "--", key]));
+            let rows = cluster.cli(["history", "--prefix", "--summary", "--deletes", "--", prefix]);
+            rows.stdout.trim_end().rsplit('\t').next().unwrap().clone_into(&mut command);
+            command.starts_with("raft-cli undo")
+        });
         assert_eq!(bash(&cluster, &format!("{command} --yes")).code, 0, "{command}");
         assert_eq!(keys.map(|key| cluster.cli(["get", "--", &key]).code), [0, 3, 0], "{command}");
     }
