@@ -279,7 +279,10 @@ fn every_error_has_its_exit_code_and_a_one_line_message() {
         scope.spawn(|| fails(&offline.list(), &["set", "name", "x"], 5, "was not executed"));
         for (response, code, expected) in responses {
             let node = FakeNode::start(1, vec![response]);
-            scope.spawn(move || fails(&node.address, &["set", "name", "x"], code, expected));
+            // The outcome of a write is unknown if a busy machine delays its last attempt.
+            let is_retried = matches!(expected, "no quorum" | "overloaded");
+            let command = if is_retried { &["get", "name"][..] } else { &["set", "name", "x"] };
+            scope.spawn(move || fails(&node.address, command, code, expected));
         }
         for (error, code, expected) in handshake_errors {
             let node = FakeNode::rejecting(error);

@@ -197,11 +197,17 @@ impl Call {
     }
 
     fn retry(&mut self, now: Instant, pause: Duration) -> Next {
-        let at = now + self.backoff.next_delay();
-        if at >= self.deadline || (self.is_at_most_once() && self.may_be_executed()) {
+        let delay = self.backoff.next_delay();
+        let at = now + delay;
+        // An attempt that the deadline cuts short would turn "not executed" into "outcome unknown".
+        let risks_doubt = self.has_effects() && !self.may_be_executed() && !self.is_renewal();
+        let is_too_late = |at: Instant| if risks_doubt { at + delay } else { at } >= self.deadline;
+        if is_too_late(at) || (self.is_at_most_once() && self.may_be_executed()) {
             return Next::Done(Err(self.give_up()));
         }
-        Next::Retry { at, same_node_at: at.max(now + pause) }
+        let same_node_at = at.max(now + pause);
+        let earliest = if is_too_late(same_node_at) { self.deadline } else { at };
+        Next::Retry { at, same_node_at: same_node_at.max(earliest) }
     }
 
     /// The error to report if the call ends now: [`Error::OutcomeUnknown`] if it may have been
@@ -363,6 +369,26 @@ mod tests {
         pool.release(failed);
         next.attempt(&mut pool, Index(1));
         assert_eq!(next.lent, Some(Session { sequence: session.sequence.next(), ..session }));
+    }
+
+    #[test]
+    fn refused_write_is_not_sent_again_just_before_the_deadline() {
+        let deadline = NOW + Backoff::MIN + Duration::from_millis(1);
+        let call = |request: Request| Call::new(request, deadline);
+        let (refusal, write) = (Some(Error::NoQuorum), write().request);
+        assert_eq!(run(call(write.clone()), std::slice::from_ref(&refusal)).1, refusal);
+        // These have no certainty to lose.
+        assert_eq!(run(call(write), &[None]).1, None);
+        assert_eq!(run(call(Request::Status), &[refusal]).1, None);
+    }
+
+    #[test]
+    fn overloaded_node_gets_no_write_if_its_pause_ends_just_before_the_deadline() {
+        let deadline = NOW + Duration::from_millis(1_001);
+        let mut call = Call::new(write().request, deadline);
+        call.attempt(&mut SessionPool::new(0), Index(1));
+        let next = call.on_response(NOW, Err(Error::Overloaded { retry_after_ms: 1_000 }));
+        assert_eq!(next, Next::Retry { at: NOW + Backoff::MIN, same_node_at: deadline });
     }
 
     #[test]
