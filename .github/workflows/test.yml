@@ -23,9 +23,15 @@ jobs:
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
+      # The checkout belongs to the runner's user, and git would refuse it for root.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v5
         with:
           node-version: 26
+      # It installs the pinned versions of Go and ShellCheck.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: cargo xtask test
       # The tests have built the binaries and the page.
       - run: cargo xtask site --no-build
