@@ -25,17 +25,19 @@ usage: cargo xtask test [STEP]...
 Runs what CI runs and stops at the first step that fails.
 
   format     rustfmt
+  linters    Ruff, mypy, gofmt, go vet, ESLint, tsc and ShellCheck, on all files
+             but those in tests/lint-exceptions.txt
   tests      unit tests, golden scripts, simulated seeds, real processes, and
              the recorded costs that are cheap to count
-  lints      clippy, and Ruff for the Python checks
+  lints      clippy
   journeys   the main end-to-end journeys of the page in headless Chromium
   wasm       the page's own tests, with wasm-pack in headless Chromium
 
 Each step installs what it needs; only the last two need wasm or a browser. The
-wasm target comes from rustup. wasm-bindgen, wasm-pack and axe-core go into
-target/tools. As root on Debian it also installs Chromium, npm, curl, strace and
-iproute2; elsewhere it names what is missing. A test that needs privileges it
-does not have prints SKIPPED, or fails if the variable CI is set.
+wasm target comes from rustup. The linters, wasm-bindgen, wasm-pack and axe-core
+go into target/tools. As root on Debian it also installs Chromium, npm, curl,
+strace and iproute2; elsewhere it names what is missing. A test that needs
+privileges it does not have prints SKIPPED, or fails if the variable CI is set.
 
   cargo xtask test
   cargo xtask test format lints
@@ -88,6 +90,7 @@ const QUICK: &[Step] = &[
 
 const TEST: &[Step] = &[
     Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) },
+    Step { name: "linters", run: crate::lints::run },
     Step { name: "tests", run: host_tests },
     Step { name: "lints", run: lints },
     Step { name: "journeys", run: || web::end_to_end(Profile::Quick, &[]) },
@@ -162,17 +165,7 @@ fn host_tests() -> Result {
 }
 
 fn lints() -> Result {
-    run::run(&mut clippy(&["--workspace"]))?;
-    let python = tools::python_with("tests/requirements-lint.txt")?;
-    run::run(Command::new(python).args([
-        "-m",
-        "ruff",
-        "check",
-        "--no-cache",
-        "--config",
-        "tests/ruff.toml",
-        ".",
-    ]))
+    run::run(&mut clippy(&["--workspace"]))
 }
 
 fn clippy(selection: &[&str]) -> Command {

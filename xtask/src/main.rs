@@ -13,6 +13,7 @@ mod explore;
 mod fuzz;
 mod host_tests;
 mod injected;
+mod lints;
 mod mutants;
 mod next_version;
 mod project;

@@ -19,6 +19,17 @@ const CARGO_MUTANTS_VERSION: &str = "27.1.0";
 const MDBOOK_VERSION: &str = "0.5.2";
 const LYCHEE_VERSION: &str = "0.23.0";
 const AXE_VERSION: &str = "4.14.2";
+const SHELLCHECK_PACKAGE: &str = "shellcheck=0.11.0";
+const GO_PACKAGE: &str = "go-nocgo=1.26.3";
+/// The lab in tests/traces needs testing/synctest.
+const GO_VERSION_MIN: [u32; 2] = [1, 25];
+const JAVASCRIPT_LINTERS: [&str; 5] = [
+    "eslint@10.17.0",
+    "@eslint/js@10.0.1",
+    "globals@17.16.0",
+    "typescript@7.1.2",
+    "@types/node@26.6.13",
+];
 const KUBERNETES_VERSION: &str = "1.34";
 /// Older versions answer some calls differently, and Kubernetes does not trust their watches.
 const ETCD_VERSION_MIN: [u32; 3] = [3, 5, 13];
@@ -152,6 +163,72 @@ pub(crate) fn axe() -> Result {
     }
 }
 
+/// Returns a directory whose node_modules has ESLint and TypeScript.
+pub(crate) fn javascript_linters() -> Result<PathBuf> {
+    let dir = run::target_dir()?.join("tools/javascript-linters");
+    let (stamp, wanted) = (dir.join("installed"), JAVASCRIPT_LINTERS.join(" "));
+    if fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
+        return Ok(dir);
+    }
+    if on_path(Path::new("npm")).is_none() {
+        return Err("npm is missing; install Node.js 26 with npm and try again".to_owned());
+    }
+    println!("Installing {wanted} into {}", dir.display());
+    fs::create_dir_all(&dir).map_err(run::file_error(&dir))?;
+    let mut npm = Command::new("npm");
+    npm.args(["install", "--loglevel=error", "--no-audit", "--no-fund", "--ignore-scripts"]);
+    run::run(npm.args(["--save-exact", "--prefix"]).arg(&dir).args(JAVASCRIPT_LINTERS))?;
+    fs::write(&stamp, wanted).map_err(run::file_error(&stamp))?;
+    Ok(dir)
+}
+
+/// Finds ShellCheck, or installs it with micromamba, or else unpacks the system's package.
+pub(crate) fn shellcheck() -> Result<PathBuf> {
+    let dir = run::target_dir()?.join("tools/shellcheck");
+    let unpacked = dir.join("usr/bin/shellcheck");
+    match from_conda("SHELLCHECK", "shellcheck", SHELLCHECK_PACKAGE) {
+        Err(advice) if env::var_os("SHELLCHECK").is_none() => {
+            if !unpacked.exists() {
+                // A fresh system has no lists of packages.
+                if is_root() && on_path(Path::new("apt-get")).is_some() {
+                    run::run(Command::new("apt-get").args(["update", "-qq"]))?;
+                }
+                Release::SYSTEM
+                    .unpack(&["shellcheck"], &dir)
+                    .map_err(|error| format!("{error}; {advice}"))?;
+            }
+            Ok(unpacked)
+        }
+        found => found,
+    }
+}
+
+/// Returns the directory of a Go toolchain. Finds a recent enough one, or installs it with
+/// micromamba, or else unpacks that of Debian unstable.
+pub(crate) fn go_root() -> Result<PathBuf> {
+    let root_of = |go: &Path| {
+        let printed = output(Command::new(go).args(["env", "GOVERSION", "GOROOT"]))?;
+        let (version, root) = printed.trim_end().split_once('\n')?;
+        let numbers = version.strip_prefix("go")?.split('.').map_while(|it| it.parse().ok());
+        (numbers.collect::<Vec<u32>>().as_slice() >= GO_VERSION_MIN.as_slice()).then(|| root.into())
+    };
+    if let Some(root) = from_conda("GO", "go", GO_PACKAGE).ok().and_then(|go| root_of(&go)) {
+        return Ok(root);
+    }
+    let minimum = GO_VERSION_MIN.map(|number| number.to_string()).join(".");
+    let advice =
+        format!("Go {minimum} or later is needed; install it, and put go on PATH or name it in GO");
+    if env::var_os("GO").is_some() {
+        return Err(advice);
+    }
+    let dir = run::target_dir()?.join("tools/go");
+    let unpacked = dir.join("usr/lib/go/bin/go");
+    if root_of(&unpacked).is_none() {
+        unpack_go(&["golang-go"], &dir).map_err(|error| format!("{error}; {advice}"))?;
+    }
+    root_of(&unpacked).ok_or(advice)
+}
+
 /// The programs that inject network partitions, small disks and failing fsyncs into real nodes,
 /// and curl and Python for the runbook and the example of a trace.
 pub(crate) fn fault_injection() -> Result {
@@ -256,13 +333,17 @@ pub(crate) fn go_packages() -> Result<PathBuf> {
     }
     let dir = run::target_dir()?.join("tools/go-packages");
     if !dir.exists() {
-        let release = Release::unstable()?;
-        let wanted = ["golang-go", "golang-etcd-server-dev", "golang-k8s-apiserver-dev"];
-        let mut packages = release.with_dependencies(&wanted)?;
-        packages.retain(|name| name.starts_with("golang-"));
-        release.unpack(&packages, &dir)?;
+        unpack_go(&["golang-go", "golang-etcd-server-dev", "golang-k8s-apiserver-dev"], &dir)?;
     }
     Ok(dir)
+}
+
+/// Unpacks packages of Debian unstable, with the Go packages that they need.
+fn unpack_go(wanted: &[&str], dir: &Path) -> Result {
+    let release = Release::unstable()?;
+    let mut packages = release.with_dependencies(wanted)?;
+    packages.retain(|name| name.starts_with("golang-"));
+    release.unpack(&packages, dir)
 }
 
 /// Returns a directory with the files of containerd, runc and the CNI plugins.
