@@ -8,9 +8,10 @@ use crate::{flip_every_bit, golden, hex};
 use raft_kv_core::announcement::{ForeignNode, LastWrite, Relation};
 use raft_kv_core::api::{DEPTH_MAX, ELEMENTS_MAX};
 use raft_kv_core::raft::{Configuration, NotReady};
+use raft_kv_core::replica::PeerBody;
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::wire::{
-    DecodeError, Frame, HANDSHAKE_VERSION, VERSION, VERSION_MIN, is_handshake,
+    DecodeError, Frame, HANDSHAKE_VERSION, Packet, Part, VERSION, VERSION_MIN, is_handshake,
 };
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -26,6 +27,24 @@ const BYTES_MAX: usize = 1 << 20;
 fn binary_frames_match_the_golden_file() {
     let samples = frames().into_iter().map(|(name, frame)| (name, hex(&frame.encode())));
     golden("frames.golden", &samples.collect::<Vec<_>>());
+}
+
+/// These are not among the shared samples, which must also round-trip in JSON. A request's keys
+/// cannot, and peers never send JSON.
+#[test]
+fn repair_frames_match_the_golden_file() {
+    let request = r#"{"Request":{"number":3,"applied":901,
+        "names":[{"key":"name","position":{"revision":8,"sub":2}}]}}"#;
+    let copies = r#"{"Copies":{"number":3,"values":["Alice",null],"may_resync":true}}"#;
+    let samples = [("request", request), ("copies", copies)].map(|(name, json)| {
+        let body = PeerBody::Repair(serde_json::from_str(json).expect("it is valid"));
+        let parts = vec![Part::Message(body)];
+        let packet = Packet { position: 300, acknowledged: 20, wants_acknowledgement: true, parts };
+        let frame = Frame::Peer(packet);
+        assert_eq!(Frame::decode(&frame.encode()).as_ref(), Ok(&frame), "{name}");
+        (format!("peer repair {name}"), hex(&frame.encode()))
+    });
+    golden("repair.golden", &samples);
 }
 
 #[test]
