@@ -1,4 +1,11 @@
-//! This build reads what each release has written. `tests/fixtures/make.sh` makes the files.
+//! This build reads what each release has written. `tests/fixtures/make.sh` makes the files for
+//! the tests here, and `tests/fixtures/cases/make.py` those for the submodules.
+
+mod archives;
+mod case;
+mod etcd_flags;
+mod markers;
+mod members;
 
 use crate::backup::{cli, items, offline, parse, text};
 use crate::files::contents;

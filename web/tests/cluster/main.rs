@@ -6,4 +6,5 @@ mod fork;
 mod health;
 mod history;
 mod logs;
+mod releases;
 mod support;

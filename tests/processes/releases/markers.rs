@@ -1,0 +1,143 @@
+//! The files with which a release has told the next start something still have their effect.
+
+use super::case::{Case, assert_includes, assert_refused};
+use crate::backup::{parse, text};
+use crate::files::files;
+use crate::harness::{CommandOutput, wait_until};
+use std::fs;
+
+#[track_caller]
+fn assert_value(case: &Case, id: u64, command: &str, value: &str) {
+    assert_eq!(case.ask(id, command)[0]["value"], value);
+}
+
+#[track_caller]
+fn assert_start_is_refused(case: &Case, id: u64, code: i32, reason: &str) {
+    assert_refused(&CommandOutput::run(&mut case.cluster.command(id)), code, reason);
+}
+
+/// Takes the fence of node `id` back, and waits until it serves `value` from its own log.
+fn assert_runs_once_unfenced(case: &mut Case, id: u64, value: &str) {
+    let dir = case.cluster.data_dir(id);
+    let unfence = CommandOutput::run(case.command("unfence --data-dir").arg(dir));
+    assert_eq!(unfence.code, 0, "{unfence:?}");
+    case.cluster.start_node(id);
+    case.wait_until_applied(id);
+    assert_value(case, id, "get key --local", value);
+}
+
+#[test]
+fn init_is_refused_beside_a_recorded_archive_and_its_permission_counts() {
+    for mut case in Case::of_sole_members("waiting") {
+        let advice = "raft-cli restore file:///backups/fixture";
+        assert_refused(&case.run("init --data-dir archived"), 2, advice);
+        for (dir, flag) in [
+            ("permitted", "--no-bootstrap"),
+            ("permitted-empty", "--archive=file:///backups/fixture"),
+        ] {
+            case.serve(dir, &[flag]);
+            assert_eq!(case.ask(1, "set key value")[0]["revision"], 2);
+        }
+    }
+}
+
+#[test]
+fn undo_history_that_was_given_up_stays_gone() {
+    for mut case in Case::of_sole_members("undo_since") {
+        for dir in ["off", "on"] {
+            case.serve(dir, &[]);
+            case.wait_until_ready(1);
+            case.assert_answers(1, &format!("{dir}.answers"));
+        }
+    }
+    // The log still has the value, so it is the marker that hides it.
+    for mut case in Case::of_sole_members("undo_since") {
+        fs::remove_file(case.path("on/member/undo-since")).unwrap();
+        case.serve("on", &[]);
+        case.wait_until_ready(1);
+        assert_value(&case, 1, "history key", "given up");
+    }
+}
+
+#[test]
+fn restored_members_stop_a_member_of_their_source() {
+    for mut case in Case::of_clusters("replaced", 3) {
+        case.cluster.start_node(1);
+        case.cluster.start_node(2);
+        assert_value(&case, 1, "get key", "backed up");
+        case.cluster.start_node(3);
+        let (code, _, diagnostics) = case.cluster.wait_for_exit(3);
+        assert!(code == 9 && case.path("node-3/member/replaced").exists(), "{diagnostics:?}");
+    }
+}
+
+#[test]
+fn replaced_node_stays_stopped_until_it_is_unfenced() {
+    for mut case in Case::of_clusters("replaced", 3) {
+        case.cluster.set_data_dir(3, case.path("stopped"));
+        let marker = fs::read_to_string(case.path("stopped/member/replaced")).unwrap();
+        assert_start_is_refused(&case, 3, 9, marker.trim());
+        assert_runs_once_unfenced(&mut case, 3, "only in the old cluster");
+    }
+}
+
+/// No later release writes this marker.
+#[test]
+fn superseded_node_stays_stopped_until_it_is_unfenced() {
+    let mut case = Case::of_cluster("0.4.0", "superseded", 3);
+    assert_start_is_refused(&case, 1, 9, "unfence");
+    assert_runs_once_unfenced(&mut case, 1, "only in the second cluster");
+}
+
+#[test]
+fn diverged_node_stays_stopped() {
+    for case in Case::of_clusters("diverged", 3) {
+        assert_start_is_refused(&case, 3, 1, "differs from the majority's");
+    }
+}
+
+#[test]
+fn quarantined_files_are_salvaged_and_deleted_after_a_resync() {
+    for mut case in Case::of_clusters("quarantined", 3) {
+        assert_refused(&case.run("init --data-dir node-3"), 2, "--salvage");
+        parse(&case.run("export --json --salvage --data-dir node-3 salvaged"));
+        let summary = parse(&case.run("inspect salvaged --json"));
+        assert_includes(&summary, &case.recorded("salvaged"), "the salvaged writes");
+
+        (1..=3).for_each(|id| case.cluster.start_node(id));
+        // The node deletes them only if `cluster-incarnation` names the cluster that resyncs it.
+        wait_until("the files are deleted", || files(&case.path("node-3"), "corrupt-").is_empty());
+        case.wait_until_applied(3);
+        case.assert_answers(3, "state");
+    }
+}
+
+#[test]
+fn interrupted_restore_is_repeated_undone_or_finished() {
+    for mut case in Case::of_sole_members("interrupted") {
+        let start = CommandOutput::run(&mut case.sole_member("restoring", &[]));
+        assert_refused(&start, 1, "did not finish");
+        parse(&case.restore(&["backup"], "restoring"));
+        // The replacement was incomplete in `staged`, and whole in `swapping`.
+        for (dir, value) in
+            [("restoring", "backed up"), ("staged", "later"), ("swapping", "backed up")]
+        {
+            case.serve(dir, &[]);
+            assert_value(&case, 1, "get key", value);
+            assert!(!case.path(dir).join("member.replacement").exists(), "{dir}");
+        }
+        let mut entries = fs::read_dir(case.path("swapping")).unwrap().map(|it| it.unwrap().path());
+        let earlier = entries.find(|path| text(path).contains("before-restore-")).unwrap();
+        case.serve(text(&earlier), &[]);
+        assert_value(&case, 1, "get key", "later");
+    }
+}
+
+#[test]
+fn interrupted_move_of_the_log_is_finished() {
+    for mut case in Case::of_sole_members("interrupted") {
+        case.serve("moving", &["--wal-dir=wal"]);
+        assert_value(&case, 1, "get key", "later");
+        assert_eq!(files(&case.path("moving"), "wal-dir"), [case.path("moving/member/wal-dir")]);
+    }
+}
