@@ -420,9 +420,7 @@ impl Local {
             return denied(format!("node {own_id} is this node; give each node its own --id"));
         }
         if negotiate(version).is_none() {
-            // The response to a probe states this build's version, which ends the other's start.
-            let mismatch = Error::VersionMismatch { have: VERSION, want: version };
-            return if peer.is_probe() { Ok(peer) } else { Err(mismatch) };
+            return Err(Error::VersionMismatch { have: VERSION, want: version });
         }
         let (supported, required) = (peer.cluster_version_max, self.cluster_version);
         if supported < required {

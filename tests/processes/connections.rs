@@ -117,7 +117,7 @@ fn older_client_gets_no_frame_of_a_newer_version_even_through_a_relay() {
 }
 
 #[test]
-fn older_peer_is_rejected_but_its_probe_learns_this_version() {
+fn peer_of_an_unsupported_version_is_rejected() {
     let cluster = Cluster::start_with_size(1, 0);
     let ours = Some(ClusterId::of(cluster.addresses()));
     block_on(async {
@@ -126,12 +126,7 @@ fn older_peer_is_rejected_but_its_probe_learns_this_version() {
             let peer = Some(PeerId { capacity_bytes, ..peer_id(2, 1) });
             let hello = Frame::Hello(Hello { version: VERSION_MIN - 1, cluster: ours, peer });
             socket.send(Message::Binary(hello.encode().into())).await.unwrap();
-            if capacity_bytes.is_some() {
-                assert_goodbye(&mut socket, "an older peer", "version_mismatch").await;
-            } else {
-                let Some(Frame::Welcome(welcome)) = next_frame(&mut socket).await else { panic!() };
-                assert_eq!(welcome.version, VERSION_MIN);
-            }
+            assert_goodbye(&mut socket, "an older peer", "version_mismatch").await;
         }
     });
 }

@@ -44,11 +44,6 @@ impl BackupHeader {
         [&Self::MAGIC[..], &[VERSION], fields.map(u64::to_le_bytes).as_flattened()].concat()
     }
 
-    /// Whether `bytes` are the header of an earlier version than the one that this build reads.
-    pub fn is_older(bytes: &[u8; Self::BYTES]) -> bool {
-        bytes.starts_with(Self::MAGIC) && bytes[Self::MAGIC.len()] < VERSION
-    }
-
     /// Decodes a header, or returns `None` if it has another magic number or version.
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
         let (words, _) = bytes.strip_prefix(Self::MAGIC)?.strip_prefix(&[VERSION])?.as_chunks();

@@ -6,7 +6,7 @@ use crate::link::channel::Channel;
 use crate::link::{ConnectionId, Failure, Local, Output, Settings, violation};
 use crate::replica::Input;
 use crate::time::{Instant, micros};
-use crate::wire::{Frame, Hello, Packet, PeerId, VERSION, Welcome};
+use crate::wire::{Frame, Hello, Packet, PeerId};
 use rand_core::Rng as _;
 use std::time::Duration;
 
@@ -188,10 +188,6 @@ impl Peer {
             Frame::Peer(packet) if is_link => self.on_packet(local, now, packet),
             Frame::Peer(packet) => self.on_first_packet(local, now, connection, packet),
             Frame::Hello(hello) => self.on_hello(local, now, connection, hello),
-            // Before version 7, a node welcomed a peer like a client.
-            Frame::Welcome(Welcome { version, .. }) => {
-                Err(Error::VersionMismatch { have: version, want: VERSION })
-            }
             _ => Err(violation("unexpected frame between peers")),
         };
         if let Err(error) = handled {

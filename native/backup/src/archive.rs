@@ -126,10 +126,7 @@ impl Archive {
         let json: serde_json::Value = serde_json::from_slice(&json).unwrap_or_default();
         let url = &self.bucket.url;
         match json["format"].as_u64() {
-            Some(format) if format < FORMAT.into() => {
-                Err(BackupError::older_version("archive", url))
-            }
-            Some(format) if format > FORMAT.into() => Err(BackupError::unsupported(url)),
+            Some(format) if format != u64::from(FORMAT) => Err(BackupError::unsupported(url)),
             _ => Ok(serde_json::from_value(json).ok()),
         }
     }

@@ -2,7 +2,6 @@
 
 use raft_kv_client::ClientError;
 #[cfg(feature = "archive")]
-use raft_kv_core::text::shell;
 use raft_kv_core::values::CorruptFile;
 use std::fmt;
 
@@ -44,25 +43,7 @@ impl ErrorKind {
     }
 }
 
-/// Tells how to bring over the data of raft-kv 0.3 or earlier, whose formats this version does not
-/// read. `source` is the flag of `raft-kv export` that names that data, as in `--from FILE`.
-pub fn advice_for_older_version(source: &str) -> String {
-    format!(
-        "to bring its data over, run `raft-kv export --format etcd {source} snapshot.db` with the \
-         old version, and then restore snapshot.db with this one, into new data directories"
-    )
-}
-
 impl BackupError {
-    /// The error for a backup or an archive at `location` whose format is older than this build's.
-    pub(crate) fn older_version(what: &str, location: &str) -> Self {
-        let advice = advice_for_older_version(&format!("--from {}", shell::word(location)));
-        ErrorKind::Unsupported.because(format!(
-            "{what} {location} was written by an older version of raft-kv, and was left as it is; \
-             {advice}"
-        ))
-    }
-
     #[cfg(feature = "archive")]
     pub(crate) fn unsupported(what: &str) -> Self {
         ErrorKind::Unsupported.because(format!(

@@ -269,7 +269,6 @@ fn read_error(path: &Path, error: &FormatError) -> BackupError {
         _ => ErrorKind::Corrupt,
     };
     kind.because(match error {
-        FormatError::Older => return BackupError::older_version("backup", &path.to_string()),
         FormatError::NotABackup(Some(kind)) if kind.starts_with("compressed") => {
             format!("{path} is {kind}; decompress it first")
         }

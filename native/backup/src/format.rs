@@ -114,8 +114,6 @@ pub(crate) enum FormatError {
     },
     /// The checksum does not match.
     Checksum,
-    /// The checksum matches, but the format is that of an earlier version.
-    Older,
     /// The checksum matches, but the version or the content is unknown.
     Unsupported,
     /// Reading has failed.

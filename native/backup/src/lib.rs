@@ -37,7 +37,7 @@ mod restore;
 mod scratch;
 
 pub use content::{Backup, Source, Summary, Uncommitted};
-pub use error::{BackupError, ErrorKind, advice_for_older_version};
+pub use error::{BackupError, ErrorKind};
 pub use etcd_directory::{EtcdDirectory, EtcdMember};
 pub use format::{Checksum, Chunk, Chunks, Format};
 pub use newer::NewerWrites;

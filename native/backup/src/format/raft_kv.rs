@@ -80,9 +80,6 @@ pub(super) fn decode(
     progress: &Progress,
 ) -> Result<Backup, FormatError> {
     let header = read_header(file)?;
-    if BackupHeader::is_older(&header) {
-        return Err(FormatError::Older);
-    }
     let header = BackupHeader::decode(&header).ok_or(FormatError::Unsupported)?;
     let mut decoder = Decoder::default();
     read_chunks(file, header.snapshot_bytes, "Loading", progress, |chunk| {
@@ -201,7 +198,7 @@ mod tests {
         let bytes = encode(backup(1));
         let is_corrupt = |bytes: &[u8]| {
             read(bytes).is_err_and(|error| {
-                !matches!(error, FormatError::Older | FormatError::Unsupported | FormatError::Io(_))
+                !matches!(error, FormatError::Unsupported | FormatError::Io(_))
             })
         };
         assert!(is_corrupt(&[&bytes[..], &[0]].concat()));
@@ -210,13 +207,6 @@ mod tests {
             flipped[at] ^= 1 << (at % 8);
             assert!(is_corrupt(&flipped) && is_corrupt(&bytes[..at]), "byte {at}");
         }
-    }
-
-    #[test]
-    fn earlier_version_is_told_from_a_later_one() {
-        let mut bytes = encode(backup(1));
-        bytes[BackupHeader::MAGIC.len()] -= 1;
-        assert!(matches!(read(&with_new_checksum(&bytes)), Err(FormatError::Older)));
     }
 
     #[test]

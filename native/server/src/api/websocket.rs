@@ -124,7 +124,7 @@ pub(crate) async fn serve_client(
 async fn handshake(api: &Api, socket: &mut Socket) -> Result<(Welcome, Encoding), ConnectionError> {
     let (hello, encoding) = receive_hello(socket).await?;
     let version =
-        api.transport.check_client(&hello, encoding).map_err(ConnectionError::Protocol)?;
+        api.transport.check_client(&hello).map_err(ConnectionError::Protocol)?;
     if hello.peer.is_some() {
         let reason = format!("this endpoint is for clients; peers connect to {PEER_PATH}");
         return Err(ConnectionError::Protocol(Error::Denied { reason }));

@@ -7,7 +7,7 @@ use crate::transport::handshake::{expect_hello, receive_first_frame};
 use crate::transport::links::{Connection, json_error};
 use crate::transport::{Transport, announce};
 use raft_kv_core::error::Error;
-use raft_kv_core::wire::{Frame, Hello, VERSION, VERSION_MIN};
+use raft_kv_core::wire::{Frame, Hello, VERSION};
 use raft_kv_net::address::Address;
 use raft_kv_net::tls::{NodeTls, RemoteCertificate, TrustWatch};
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket};
@@ -42,7 +42,7 @@ pub(crate) async fn serve_peer(
                     return connection.serve(socket).await;
                 }
                 Ok(None) => {
-                    let version = version.clamp(VERSION_MIN, VERSION);
+                    let version = version.min(VERSION);
                     let _ = transport.send_welcome(&mut socket, version, Encoding::Binary).await;
                     return;
                 }

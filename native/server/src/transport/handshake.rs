@@ -8,9 +8,7 @@ use raft_kv_core::api::Caller;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::StartId;
 use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::wire::{
-    Frame, HANDSHAKE_VERSION, Hello, PeerId, VERSION, VERSION_MIN, Welcome, negotiate,
-};
+use raft_kv_core::wire::{Frame, Hello, PeerId, VERSION, Welcome, negotiate};
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
 use tokio::time::timeout;
 
@@ -79,12 +77,9 @@ impl Transport {
     ///
     /// # Errors
     /// [`Error::VersionMismatch`] or [`Error::ClusterMismatch`].
-    pub(crate) fn check_client(&self, hello: &Hello, encoding: Encoding) -> Result<u8, Error> {
-        // Older JSON requests are still understood.
-        let is_understood = encoding == Encoding::Text && hello.version >= HANDSHAKE_VERSION;
-        let version = negotiate(hello.version).or(is_understood.then_some(VERSION_MIN));
-        let version =
-            version.ok_or(Error::VersionMismatch { have: VERSION, want: hello.version })?;
+    pub(crate) fn check_client(&self, hello: &Hello) -> Result<u8, Error> {
+        let mismatch = Error::VersionMismatch { have: VERSION, want: hello.version };
+        let version = negotiate(hello.version).ok_or(mismatch)?;
         let have = self.settings.identity.cluster;
         let other = hello.cluster.filter(|want| *want != have);
         other.map_or(Ok(version), |want| Err(Error::ClusterMismatch { have, want }))

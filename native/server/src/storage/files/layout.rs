@@ -11,8 +11,6 @@
 use crate::error::NodeError;
 use crate::storage::files::datadir::{create_marker, io_error};
 use crate::storage::files::name::{IDENTITY, Name, entries};
-use raft_kv_backup::advice_for_older_version;
-use raft_kv_core::text::shell;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -48,8 +46,7 @@ fn has_misplaced_state(root: &Path) -> io::Result<bool> {
 /// Checks that `root` has no data that a node would overlook.
 ///
 /// # Errors
-/// It is unreadable, an older version has written it, or an operator has put a `member` folder in
-/// the wrong place.
+/// It is unreadable, or an operator has put a node's files in the wrong place.
 pub(in crate::storage) fn check(root: &Path) -> Result<(), NodeError> {
     let is_misplaced = has_misplaced_state(root).map_err(|error| io_error("read", root, &error))?;
     let dir = root.components().as_path().display();
@@ -64,10 +61,9 @@ pub(in crate::storage) fn check(root: &Path) -> Result<(), NodeError> {
              that you do not want"
         )
     } else if is_misplaced {
-        let advice = advice_for_older_version(&format!("--data-dir {}", shell::path(root)));
         format!(
-            "{dir} was written by an older version of raft-kv, which kept its files outside of the \
-             folder `{MEMBER}`; the data is intact and was left as it is; {advice}"
+            "{dir} has a node's files outside of the folder `{MEMBER}`, and was left as it is; put \
+             them into a folder of that name, or give another directory"
         )
     } else if member(&member(root)).exists() {
         format!(
@@ -105,9 +101,9 @@ mod tests {
     #[test]
     fn files_that_a_node_would_overlook_are_refused() {
         for (files, advice) in [
-            (&["identity"][..], "export --format etcd --data-dir"),
+            (&["identity"][..], "outside of the folder"),
             (&["segment-0000000000000001.wal", "member/identity"], "and beside it"),
-            (&["member"], "export --format etcd"),
+            (&["member"], "outside of the folder"),
             (&["identity", "snap"], "put it into a directory"),
             (&["member/identity", "member/member/identity"], "wrong place"),
         ] {

@@ -62,7 +62,7 @@ pub(in crate::storage) fn check_finished(path: &Path) -> Result<(), NodeError> {
 /// Checks that the data directory `path` has no data, or only that of an interrupted restore.
 ///
 /// # Errors
-/// It has other data, perhaps of an older version, or cannot be read.
+/// It has other data, perhaps of another version, or cannot be read.
 pub fn check_target(path: &Path) -> Result<(), NodeError> {
     let member = layout::member(path);
     let is_data = |name: &OsStr| match name.to_str() {

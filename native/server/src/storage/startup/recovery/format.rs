@@ -3,7 +3,6 @@
 use super::listing::Listing;
 use super::read_prefix;
 use crate::error::NodeError;
-use raft_kv_backup::advice_for_older_version;
 use raft_kv_core::config::ValueLimits;
 use raft_kv_core::wal::snapshot::{Decoder, FormatCheck};
 use raft_kv_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
@@ -17,14 +16,9 @@ const SNAPSHOT_PREFIX_BYTES: u64 = 1 << 20;
 
 /// The error for a file or directory of another version.
 pub(crate) fn unsupported_error(path: &Path, format: Unsupported) -> NodeError {
-    let (age, advice) = if format.found < format.supported {
-        ("an older", advice_for_older_version("--data-dir DIR"))
-    } else {
-        ("a newer", "start that version or a later one".to_owned())
-    };
     NodeError::identity(format!(
-        "{} was written by {age} version of raft-kv ({format}); the data is intact and was left as \
-         it is; {advice}",
+        "{} was written by another version of raft-kv ({format}); the data is intact and was left \
+         as it is; start the version that wrote it",
         path.display(),
     ))
 }

@@ -431,13 +431,13 @@ fn identity_of_another_version_is_rejected() {
     let directory = used_directory(false);
     let file = member(&directory).join(IDENTITY);
     let original = fs::read_to_string(&file).unwrap();
-    for (found, age) in [(VERSION - 1, "an older"), (VERSION + 1, "a newer")] {
+    for found in [VERSION - 1, VERSION + 1] {
         let text = original.replace(&format!("raft-kv {VERSION}"), &format!("raft-kv {found}"));
         let (lines, _) = text.split_once("crc32").unwrap();
         let crc = crc32fast::hash(lines.as_bytes());
         fs::write(&file, format!("{lines}crc32 {crc:08x}\n")).unwrap();
         let error = inspect(directory.path()).unwrap_err();
-        assert!(error.message.contains(age), "{error}");
+        assert!(error.message.contains("another version"), "{error}");
         let text = format!("version {found}, but this build supports only version {VERSION}");
         assert_rejected(directory.path(), &identity(1), Kind::Identity, &text);
     }
