@@ -7,7 +7,6 @@ pub use succession::{Intent, Succession};
 
 use crate::id::{ClusterId, Incarnation, NodeId, Revision};
 use crate::raft::Configuration;
-use crate::store::Store;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
@@ -53,14 +52,6 @@ pub struct LastWrite {
     pub revision: Revision,
     /// When it was written, or 0 if that is not known.
     pub time: UnixTime,
-}
-
-impl LastWrite {
-    /// The latest write of `store`. The revision jump of a restore does not count as one.
-    pub fn of(store: &Store) -> Self {
-        let revision = store.written_revision();
-        Self { revision, time: store.time_of(revision) }
-    }
 }
 
 /// The present state of a node, as far as its announcements depend on it.

@@ -23,6 +23,7 @@ mod condition;
 mod encoding;
 mod failure;
 mod lease;
+mod log;
 mod range;
 mod stamp;
 mod txn;
@@ -30,14 +31,13 @@ mod usage;
 mod validation;
 mod watch;
 
-pub(crate) use crate::collections::key::{Key, KeyRef};
 pub use alarm::{ALARMS_MAX, Alarm};
 pub(crate) use auth::FIRST_KEY;
 pub use auth::{
     ACCESS_VERSION, Access, AuthChange, AuthInfo, AuthQuery, Caller, NAME_BYTES_MAX, Name,
     Permission, ROOT, Secret,
 };
-pub use backups::{BackupRecord, Backups};
+pub use backups::{BackupRecord, Backups, Bump};
 pub use changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 pub use command::{
     CLUSTER_VERSION_MAX, Command, KeyHistory, LeaseList, Outcome, Read, Session, Settings,
@@ -49,6 +49,7 @@ pub use lease::{
     LeaseBatch, LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter,
     OwnerUsage, Renewed, TTL_MAX, TTL_MIN,
 };
+pub use log::{Lineage, LogPage, Point, Segment};
 pub(crate) use range::End;
 pub use range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
 pub use stamp::{Author, Stamp};

@@ -8,17 +8,16 @@ mod header;
 
 pub use header::BackupHeader;
 
-use crate::api::{ChangePage, ChangeQuery, Command, Moment, Write};
+use crate::api::{ChangePage, ChangeQuery, Command, Moment, Point, Segment, Write};
 use crate::binary;
 use crate::checksum::crc32;
 use crate::config::Limits;
 use crate::error::Error;
-use crate::id::{Incarnation, Index, Revision, Term};
-use crate::raft::{Configuration, Entry, Payload};
+use crate::id::{Index, Revision, Term};
+use crate::raft::{Entry, Payload};
 use crate::store::{Store, WorkBudget};
 use crate::time::{ClusterTime, UnixTime};
 use crate::wal::{ReplayError, Snapshot, command_of};
-use serde::{Deserialize, Serialize};
 
 /// The first byte of an encoded [`Segment`].
 const SEGMENT_VERSION: u8 = 2;
@@ -26,118 +25,50 @@ const SEGMENT_VERSION: u8 = 2;
 /// The most entries in an encoded [`Segment`].
 const SEGMENT_ENTRIES_MAX: u64 = 1 << 18;
 
-/// Describes the state after one log entry. Points of one log are ordered by their index.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Point {
-    /// The entry's index.
-    pub index: Index,
-    /// The store's revision.
-    pub revision: Revision,
-    /// The store's [wall-clock time](Store::wall_time).
-    pub time: UnixTime,
-    /// A checksum of the entry's term and timestamp. Two logs differ in it after they have forked,
-    /// as they do if all disks of a cluster are rolled back.
-    pub mark: u32,
+/// The point of a log whose entry at `index` has this `mark`, and has led to `store`.
+pub fn point(index: Index, mark: u32, store: &Store) -> Point {
+    Point { index, revision: store.revision(), time: store.wall_time(), mark }
 }
 
-impl Point {
-    /// The point of `snapshot`.
-    pub fn of(Snapshot { meta, store }: &Snapshot) -> Self {
-        Self::new(meta.last.index, Self::mark(meta.last.term, meta.time), store)
-    }
+/// The [`Point::mark`] of an entry with this term and timestamp.
+pub fn mark(term: Term, time: ClusterTime) -> u32 {
+    crc32(0, [term.0, time.0].map(u64::to_le_bytes).as_flattened())
+}
 
-    pub(crate) fn new(index: Index, mark: u32, store: &Store) -> Self {
-        Self { index, revision: store.revision(), time: store.wall_time(), mark }
-    }
-
-    pub(crate) fn mark(term: Term, time: ClusterTime) -> u32 {
-        crc32(0, [term.0, time.0].map(u64::to_le_bytes).as_flattened())
+impl Snapshot {
+    /// The point of the log that has this state.
+    pub fn point(&self) -> Point {
+        let Self { meta, store } = self;
+        point(meta.last.index, mark(meta.last.term, meta.time), store)
     }
 }
 
-/// Tells a cluster from all others, even from one with the same addresses or the same backup.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lineage {
-    /// Its [cluster incarnation](Configuration::cluster_incarnation).
-    pub cluster: Incarnation,
-    /// That of its first ancestor if it was restored, and otherwise its own.
-    pub first_cluster: Incarnation,
+/// Whether any entry of `segment` changes what a restore brings back, apart from the keys. Ticks
+/// and renewals do not, because a restore renews all leases.
+pub fn changes_leases_or_users(segment: &Segment) -> bool {
+    let commands = segment.entries.iter().filter_map(|entry| command_of(entry).ok().flatten());
+    commands.map(|command| command.write).any(|it| {
+        matches!(
+            it,
+            Write::Grant { .. } | Write::Revoke { .. } | Write::RevokeOwned(_) | Write::Auth(_)
+        )
+    })
 }
 
-impl Lineage {
-    /// The lineage of the cluster with this configuration and store.
-    pub fn of(configuration: &Configuration, store: &Store) -> Self {
-        let cluster = configuration.cluster_incarnation;
-        Self { cluster, first_cluster: store.ancestor().unwrap_or(cluster) }
-    }
+/// Encodes `segment` for an archive.
+pub fn encode_segment(segment: &Segment) -> Vec<u8> {
+    binary::encode(&[SEGMENT_VERSION], segment)
 }
 
-/// Consecutive committed entries.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Segment {
-    /// The entries, [without the key for tokens](without_token_key).
-    pub entries: Vec<Entry>,
-    /// The state after the last of them.
-    pub end: Point,
-}
-
-impl Segment {
-    /// The index before the first entry.
-    pub fn after(&self) -> Index {
-        Index(self.end.index.0.saturating_sub(self.entries.len() as u64))
-    }
-
-    /// Whether any entry changes what a restore brings back, apart from the keys. Ticks and
-    /// renewals do not, because a restore renews all leases.
-    pub fn changes_leases_or_users(&self) -> bool {
-        let commands = self.entries.iter().filter_map(|entry| command_of(entry).ok().flatten());
-        commands.map(|command| command.write).any(|it| {
-            matches!(
-                it,
-                Write::Grant { .. } | Write::Revoke { .. } | Write::RevokeOwned(_) | Write::Auth(_)
-            )
-        })
-    }
-
-    /// Encodes the segment for an archive.
-    pub fn encode(&self) -> Vec<u8> {
-        binary::encode(&[SEGMENT_VERSION], self)
-    }
-
-    /// The inverse of [`Segment::encode`], or `None` if `bytes` are malformed, of another version,
-    /// or have more entries than an archiver puts into one segment.
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let bytes = bytes.strip_prefix(&[SEGMENT_VERSION])?;
-        // An empty entry takes 3 bytes here, and many times more in memory.
-        postcard::from_bytes(bytes).ok().filter(|count: &u64| *count <= SEGMENT_ENTRIES_MAX)?;
-        match postcard::take_from_bytes(bytes).ok()? {
-            (segment, []) => Some(segment),
-            _ => None,
-        }
-    }
-}
-
-/// The result of [`Read::Log`](crate::api::Read::Log).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogPage {
-    /// The node's cluster.
-    pub lineage: Lineage,
-    /// The state that the node has applied.
-    pub head: Point,
-    /// The next entries, or `None` if the node does not have them.
-    pub segment: Option<Segment>,
-    /// The `mark` of the entry before them, if the node still has it.
-    pub previous_mark: Option<u32>,
-    /// The node's hash in the latest state check that a quorum has confirmed, with its entry.
-    pub hash: Option<(Index, u32)>,
-}
-
-impl LogPage {
-    /// Whether this page, read linearizably after `last`, comes from a log that never had it.
-    pub fn contradicts(&self, last: Point) -> bool {
-        self.head.index < last.index
-            || self.head.revision < last.revision
-            || self.previous_mark.is_some_and(|mark| mark != last.mark)
+/// The inverse of [`encode_segment`], or `None` if `bytes` are malformed, of another version,
+/// or have more entries than an archiver puts into one segment.
+pub fn decode_segment(bytes: &[u8]) -> Option<Segment> {
+    let bytes = bytes.strip_prefix(&[SEGMENT_VERSION])?;
+    // An empty entry takes 3 bytes here, and many times more in memory.
+    postcard::from_bytes(bytes).ok().filter(|count: &u64| *count <= SEGMENT_ENTRIES_MAX)?;
+    match postcard::take_from_bytes(bytes).ok()? {
+        (segment, []) => Some(segment),
+        _ => None,
     }
 }
 

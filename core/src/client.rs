@@ -11,14 +11,12 @@
 //! | [`Pages`] | Which reads make up a large range |
 //! | [`LeaseTimer`] | When to renew a lease, and when it counts as lost |
 //! | [`RenewalStream`] | What a stream of overlapping renewals reports |
-//! | [`plan`] | Which keys an undo or a revert puts back, and which it leaves alone |
 //! | [`lock`] | Who holds a lock or leads an election |
 
 mod call;
 mod lease;
 pub mod lock;
 mod pages;
-pub mod plan;
 mod watch;
 
 pub use call::{Backoff, Call, Next, SessionPool};

@@ -1,6 +1,5 @@
 //! General-purpose containers that the standard library lacks.
 
-pub(crate) mod bounded;
 pub(crate) mod cow_map;
 pub(crate) mod key;
 pub(crate) mod packed_keys;

@@ -94,6 +94,11 @@ impl ClusterId {
         }))
     }
 
+    /// The ID of a cluster that is bootstrapped at `addresses`. Each `token` gives another one.
+    pub fn with_token(addresses: &[String], token: Option<&String>) -> Self {
+        Self::of(&Vec::from_iter(token.into_iter().chain(addresses)))
+    }
+
     /// The ID of a cluster with the same addresses that was restored from the backup that `seed`
     /// identifies. The seed replaces the lower 32 bits, so any cluster with these addresses gives
     /// the same result.

@@ -13,7 +13,7 @@
 //! disk and a clock.
 //!
 //! ```
-//! use raft_kv_core::config::Config;
+//! use raft_kv_core::replica::Config;
 //! use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 //! use raft_kv_core::raft::{Durable, Member};
 //! use raft_kv_core::replica::{Input, Replica};
@@ -102,11 +102,13 @@ pub mod api;
 pub mod archive;
 mod binary;
 pub mod blocks;
+mod bounded;
 pub mod bytes;
 mod checksum;
 pub mod client;
 #[doc(hidden)]
 pub mod collections;
+pub mod collector;
 pub mod config;
 pub mod error;
 pub mod fair;
@@ -116,8 +118,10 @@ pub mod health;
 pub mod id;
 pub mod link;
 pub mod order;
+pub mod plan;
 pub mod replica;
 pub mod request;
+pub mod space;
 pub mod startup;
 pub mod store;
 pub mod telemetry;

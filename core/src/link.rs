@@ -42,23 +42,27 @@
 //! has given up therefore never takes effect after a later write through the same node.
 
 mod channel;
+mod frame;
 mod lane;
+mod packet;
 mod peer;
 #[cfg(test)]
 mod tests;
 mod trial;
 mod window;
 
+pub use frame::PeerFrame;
+pub use packet::{Lane, PACKET_BYTES_MAX, Packet, Part, Prefix};
+
 use crate::config::Timing;
 use crate::error::{ConfChangeError, Error};
 use crate::id::{ClusterId, NodeId, Process, Term};
+use crate::link::packet::{MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES};
 use crate::raft::{Configuration, Raft};
 use crate::replica::{Envelope, Input, PeerBody};
 use crate::store::capacity::write_bytes_max;
 use crate::time::Instant;
-use crate::wire::{
-    Frame, Hello, MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES, PeerId, VERSION, negotiate,
-};
+use crate::wire::{Frame, Hello, PeerId, VERSION, negotiate};
 use peer::Peer;
 use rand_core::SeedableRng as _;
 use rand_pcg::Pcg32;
@@ -317,7 +321,7 @@ impl Links {
     }
 
     /// Handles a frame that has arrived on `connection`.
-    pub fn receive(&mut self, now: Instant, connection: ConnectionId, frame: Frame) {
+    pub fn receive(&mut self, now: Instant, connection: ConnectionId, frame: PeerFrame) {
         let Some(peer) = self.peers.get_mut(&connection.peer) else { return };
         peer.receive(&mut self.local, now, connection, frame);
         if peer.non_member_memory() == 0 {
@@ -353,7 +357,7 @@ impl Links {
 
     /// Takes the next frame for `connection`. Call it only once the connection has accepted the
     /// previous frame, so that an urgent message can still overtake what is queued.
-    pub fn next_frame(&mut self, now: Instant, connection: ConnectionId) -> Option<Frame> {
+    pub fn next_frame(&mut self, now: Instant, connection: ConnectionId) -> Option<PeerFrame> {
         self.peers.get_mut(&connection.peer)?.next_frame(&self.local, now, connection)
     }
 

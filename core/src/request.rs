@@ -12,20 +12,16 @@ pub use size::ReplySize;
 pub use waits::{Stall, Wait, Waits};
 
 use crate::api::{
-    Alarm, AuthInfo, AuthQuery, Backups, Caller, ChangePage, KeyHistory, KeyRange, LeaseInfo,
-    LeaseList, LeasePage, LeaseUsage, Outcome, RangeResult, Read, Receipt, Renewed, ReplicaCount,
-    Session, StoreHash, Txn, TxnResult, Usage, Write,
+    Alarm, AuthInfo, Backups, ChangePage, KeyHistory, LeaseInfo, LeaseList, LeasePage, LeaseUsage,
+    LogPage, Outcome, RangeResult, Read, Receipt, Renewed, ReplicaCount, Session, StoreHash, Txn,
+    TxnResult, Usage, Write,
 };
-use crate::archive::LogPage;
 use crate::config::Limits;
 use crate::error::{Error, Limit};
-use crate::fair::Purpose;
 use crate::id::{Incarnation, Index, NodeId, Revision, Term};
 use crate::raft::{Change, ChangePreview, Configuration, DiskHealth, Member, NotReady, RoleName};
-use crate::store::{ReadError, Store, WorkBudget};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
 /// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,7 +218,7 @@ pub struct Status {
     /// The largest transaction that this node admits.
     #[serde(default)]
     pub txn_limits: TxnLimits,
-    /// The [first cluster](crate::archive::Lineage::first_cluster) of its lineage.
+    /// The [first cluster](crate::api::Lineage::first_cluster) of its lineage.
     #[serde(default)]
     pub first_cluster: Incarnation,
     /// [`Store::wall_time_lead`], in whole seconds.
@@ -482,15 +478,6 @@ impl Request {
         matches!(self, Self::Change { .. } | Self::Transfer { .. } | Self::Finalize { .. })
     }
 
-    /// What the memory of this request counts as.
-    pub fn purpose(&self) -> Purpose {
-        match self {
-            Self::Read { .. } => Purpose::Read,
-            Self::Write { write, .. } if write.can_put() => Purpose::Write,
-            _ => Purpose::Control,
-        }
-    }
-
     /// Validates the request of a client against the `limits` of the node that it has reached.
     ///
     /// # Errors
@@ -591,90 +578,6 @@ typed_replies! {
     Changed: Reply::Changed(changed) => *changed,
     Revision: Reply::Done { revision } => revision,
     NodeId: Reply::Transferred { leader } => leader,
-}
-
-impl Store {
-    /// Serves a read from the current state.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::LeaseNotFound`], [`Error::Compacted`], [`Error::FutureRevision`], [`Error::Auth`]
-    /// for an unknown user or role, [`Error::TooLarge`] for a list of too many leases,
-    /// [`ReadError::OverBudget`], or one that names a corrupt file.
-    pub fn read(
-        &self,
-        read: &Read,
-        limits: &Limits,
-        budget: &mut WorkBudget,
-    ) -> Result<Reply, ReadError> {
-        self.read_when_idle(Duration::ZERO, read, limits, budget)
-    }
-
-    /// Like [`Store::read`], with the permissions of `caller`, on a node that has applied no
-    /// command for the time `idle`. The leases then have that much less left.
-    ///
-    /// # Errors
-    ///
-    /// Also [`Error::Auth`] if `caller` may not see the result.
-    pub fn read_as(
-        &self,
-        caller: &Caller,
-        idle: Duration,
-        read: &Read,
-        limits: &Limits,
-        budget: &mut WorkBudget,
-    ) -> Result<Reply, ReadError> {
-        self.authorize_read(caller, read).map_err(Error::from)?;
-        let is_limited = |keys: &KeyRange| !self.auth().reaches_undo_history(caller, keys);
-        Ok(match read {
-            Read::History { key, before } if is_limited(&KeyRange::Key(key.clone())) => {
-                Reply::History(self.uncompacted_history(key, *before, limits, budget)?)
-            }
-            Read::Changes(query) if is_limited(&query.keys) => {
-                Reply::Changes(Box::new(self.uncompacted_changes(query, limits, budget)?))
-            }
-            Read::Auth(AuthQuery::OwnPermissions)
-                if let Some(permissions) = self.auth().permissions_of(caller) =>
-            {
-                Reply::Auth(AuthInfo::Permissions(permissions))
-            }
-            _ => self.read_when_idle(idle, read, limits, budget)?,
-        })
-    }
-
-    fn read_when_idle(
-        &self,
-        idle: Duration,
-        read: &Read,
-        limits: &Limits,
-        budget: &mut WorkBudget,
-    ) -> Result<Reply, ReadError> {
-        Ok(match read {
-            Read::Range(range) => Reply::Range(self.read_range(range, budget)?),
-            Read::Txn(txn) => Reply::Txn(self.read_txn(txn, budget)?),
-            Read::History { key, before } => {
-                Reply::History(self.history(key, *before, limits, budget)?)
-            }
-            Read::Lease { id, keys } => Reply::Lease(self.lease_info(*id, *keys, idle, budget)?),
-            Read::Leases => Reply::Leases(self.lease_list(limits, budget)?),
-            Read::LeasePage { owner, after } => {
-                Reply::LeasePage(self.lease_page(owner, *after, idle, limits, budget)?)
-            }
-            Read::LeaseUsage => Reply::LeaseUsage(self.lease_usage(limits, budget)?),
-            Read::Hash { revision } => {
-                Reply::Hash(self.checksum(revision.unwrap_or(self.revision()), budget)?)
-            }
-            Read::Auth(query) => Reply::Auth(self.auth().query(query).map_err(Error::from)?),
-            Read::Changes(query) => Reply::Changes(Box::new(self.changes(query, limits, budget)?)),
-            Read::Usage { prefix, since } => {
-                Reply::Usage(Box::new(self.usage(prefix, *since, limits, budget)?))
-            }
-            Read::Log { .. } => {
-                let reason = "a store has no log; send the read to a node".to_owned();
-                return Err(Error::Invalid { reason }.into());
-            }
-        })
-    }
 }
 
 impl Reply {

@@ -9,7 +9,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `apply`, `txn` | Applies a committed command; evaluates and applies a transaction |
-//! | `read`, `page` | Evaluates a read; collects one page of its result |
+//! | `reply`, `read`, `page` | Answers a read; evaluates it; collects one page of its result |
 //! | `version`, `mvcc` | A version of a key; the index, the history and its compaction |
 //! | `history` | How much history is kept |
 //! | `stamp`, `changes` | Who made each revision and when; what has changed since a moment |
@@ -49,6 +49,7 @@ mod page;
 mod quota;
 mod read;
 pub(crate) mod references;
+mod reply;
 pub mod restore;
 pub mod session;
 mod stamp;

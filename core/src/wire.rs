@@ -6,26 +6,19 @@
 //! A client sends [`Frame::Hello`], and the node responds with [`Frame::Welcome`] or
 //! [`Frame::Goodbye`]. The client then sends [`Frame::Request`]s, which may be pipelined, and
 //! receives [`Frame::Response`]s in any order. After [`Frame::Observe`], it also receives periodic
-//! [`Frame::StatusReport`]s. [`link`](crate::link) describes the connections between peers.
+//! [`Frame::StatusReport`]s. Peers begin alike, and then exchange packets, which only a node
+//! can decode.
 
 mod downgrade;
-mod packet;
-
-pub(crate) use packet::{
-    LANE_PARTS_MAX, MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES, PIECE_BYTES_MAX,
-};
-pub use packet::{Lane, PACKET_BYTES_MAX, Packet, Part, Prefix};
 
 use crate::announcement::{Announcement, Intent};
-use crate::api::{Name, Secret, WatchRequest, WatchResponse};
-use crate::archive::{Lineage, Point};
+use crate::api::{Bump, Lineage, Name, Point, Secret, WatchRequest, WatchResponse};
 use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
 use crate::raft::Member;
 use crate::request::{Reply, Request, Response, Status, UndoStatus};
-use crate::store::restore::Bump;
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::node_history::{Cursor, NodeHistory};
 use crate::telemetry::{ClientUsage, StatusReport};
@@ -83,9 +76,8 @@ pub enum Frame {
     Welcome(Welcome),
     /// Gives the reason for closing the connection.
     Goodbye(Error),
-    /// Messages between replicas, or pieces of them. The binary frame ends with a CRC-32, because
-    /// TCP's checksum lets corruption through (etcd #12850), and the log's is computed too late.
-    Peer(Packet),
+    /// The place of the packets between peers in the numbering of the frames.
+    Peer(PeersOnly),
     /// A client request.
     Request {
         /// Chosen by the client. Must be unique among the connection's requests in flight.
@@ -173,9 +165,13 @@ pub enum Frame {
     /// Does as [`Frame::PermitBootstrap`], which a node that knows an archive refuses.
     PermitEmptyBootstrap,
     /// Opens a connection between peers in place of a hello. The response is the other side's
-    /// announcement, and ends the connection. See [`fencing`](crate::fencing).
+    /// announcement, and ends the connection.
     Announce(Box<Announcement>),
 }
+
+/// Has no value, so that no [`Frame::Peer`] can be built or decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PeersOnly {}
 
 /// A step of a restore over the network. The client takes each step at all nodes before it begins
 /// the next, as in a two-phase commit.
@@ -398,22 +394,9 @@ impl Frame {
 
     /// Encodes the frame as a binary message.
     pub fn encode(&self) -> Vec<u8> {
-        self.encode_with_headroom(0)
-    }
-
-    /// Encodes the frame after `headroom` zero bytes, where the caller can put a header without
-    /// copying the frame.
-    pub fn encode_with_headroom(&self, headroom: usize) -> Vec<u8> {
-        let checksum_bytes = if matches!(self, Self::Peer(_)) { size_of::<u32>() } else { 0 };
-        let mut bytes = Vec::with_capacity(headroom + 1 + binary::length(self) + checksum_bytes);
-        bytes.resize(headroom, 0);
-        bytes.push(self.version());
-        binary::append(self, &mut bytes);
+        let mut bytes = binary::encode(&[self.version()], self);
         if let Some(undo) = self.undo_status() {
             binary::append(undo, &mut bytes);
-        }
-        if checksum_bytes > 0 {
-            bytes.extend(crc32fast::hash(&bytes[headroom..]).to_le_bytes());
         }
         bytes
     }
@@ -439,10 +422,6 @@ impl Frame {
         }
         match decoded {
             Ok((frame, _)) if frame.version() != *version => Err(DecodeError::Malformed),
-            Ok((frame @ Self::Peer(_), checksum)) => {
-                let expected = crc32fast::hash(&bytes[..bytes.len() - checksum.len()]);
-                (checksum == expected.to_le_bytes()).then_some(frame).ok_or(DecodeError::Corrupt)
-            }
             Ok((frame, [])) => Ok(frame),
             Ok(_) => Err(DecodeError::Trailing),
             Err(_) => Err(DecodeError::Malformed),

@@ -3,8 +3,8 @@
 use crate::history::revisions;
 use crate::kubernetes::{self, Addresses, Fate};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::{Difference, Header, Journal, Rereader, Skip, Step};
 use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::plan::{Difference, Header, Journal, Rereader, Skip, Step};
 use raft_kv_core::request::{Request, Response, TxnLimits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -4,10 +4,9 @@ use crate::checker::Stamp;
 use crate::options::Options;
 use crate::random::{Purpose, Random};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::link::{ConnectionId, Failure, Settings};
+use raft_kv_core::link::{ConnectionId, Failure, Lane, PeerFrame, Settings};
 use raft_kv_core::replica::{Envelope, PeerBody};
 use raft_kv_core::time::Instant;
-use raft_kv_core::wire::{Frame, Lane};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// One end of a connection. The two ends differ in their lowest bit.
@@ -29,7 +28,7 @@ pub(crate) struct Socket {
     /// `None` at the accepting node until the hello has arrived.
     pub(crate) connection: Option<ConnectionId>,
     /// The frames on their way here, or the end of the connection, each with its earliest arrival.
-    pub(crate) incoming: VecDeque<(Instant, Result<Frame, Failure>)>,
+    pub(crate) incoming: VecDeque<(Instant, Result<PeerFrame, Failure>)>,
     /// When the last of them has left the sender.
     pub(crate) busy_until: Instant,
     /// Whether frames for this end vanish.

@@ -10,8 +10,9 @@ pub use storage::{Resource, StorageEvent, StorageOptions};
 
 use crate::random::{Purpose, Random, mix};
 use raft_kv_core::api::Caller;
-use raft_kv_core::config::{Extensions, Limits, Timing, ValueLimits};
+use raft_kv_core::config::{Limits, Timing, ValueLimits};
 use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::Extensions;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -4,10 +4,10 @@
 
 use crate::tape::Tape;
 use raft_kv_core::api::{self, Condition, Read};
-use raft_kv_core::config::{Config, Limits};
+use raft_kv_core::config::Limits;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::{Change, Durable, Entry, Goal, HardState, Member};
-use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
+use raft_kv_core::replica::{Config, Effects, Envelope, Input, Replica};
 use raft_kv_core::request::{Consistency, Request};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{DiskWrite, Snapshot, snapshot};

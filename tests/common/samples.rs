@@ -2,21 +2,22 @@
 
 use raft_kv_core::announcement::{self, Announcement, ForeignNode, Intent, LastWrite, Succession};
 use raft_kv_core::api::{
-    self, Access, AuthChange, AuthInfo, AuthQuery, Author, BackupRecord, Backups, Caller,
+    self, Access, AuthChange, AuthInfo, AuthQuery, Author, BackupRecord, Backups, Bump, Caller,
     ChangePage, ChangeQuery, Command, Compare, Condition, Delete, Item, KeyChange, KeyHistory,
-    KeyRange, LeaseBatch, LeaseInfo, LeaseList, LeasePage, LeaseUsage, ListedLease, Moment, Op,
-    OpResult, Outcome, OwnedLeases, OwnerFilter, OwnerUsage, Permission, PrefixUsage, Put, Range,
-    RangeResult, Read, Receipt, Relation, Renewed, ReplicaCount, RevisionBounds, Secret, Session,
-    Settings, SortBy, Stamp, StampedChange, StoreHash, Target, Txn, TxnOutcome, TxnResult, Usage,
-    Watch, WatchEvent, WatchRequest, WatchResponse, Write,
+    KeyRange, LeaseBatch, LeaseInfo, LeaseList, LeasePage, LeaseUsage, Lineage, ListedLease,
+    LogPage, Moment, Op, OpResult, Outcome, OwnedLeases, OwnerFilter, OwnerUsage, Permission,
+    Point, PrefixUsage, Put, Range, RangeResult, Read, Receipt, Relation, Renewed, ReplicaCount,
+    RevisionBounds, Secret, Segment, Session, Settings, SortBy, Stamp, StampedChange, StoreHash,
+    Target, Txn, TxnOutcome, TxnResult, Usage, Watch, WatchEvent, WatchRequest, WatchResponse,
+    Write,
 };
-use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
 use raft_kv_core::error::{AlarmKind, AuthError, ConfChangeError, Error, Limit};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
 };
+use raft_kv_core::link::{Lane, Packet, Part, PeerFrame, Prefix};
 use raft_kv_core::raft::{
     AppendResult, Body, Change, Configuration, DiskHealth, Entry, Event, Goal, Member, Message,
     NotReady, Payload, Profile, RoleName, SnapshotMeta, StepDownReason, VoteRejection,
@@ -29,10 +30,8 @@ use raft_kv_core::replica::{
 use raft_kv_core::request::{
     Applied, Changed, Consistency, EntryContent, EntrySummary, FollowerProgress, FollowerStatus,
     LogExcerpt, Reply, Request, Resources, Response, Stall, StateCheckResult, StateCheckStatus,
-    Status, StoreStatus, TxnLimits,
+    Status, StoreStatus, TxnLimits, ValueStatus, Wait, Waits,
 };
-use raft_kv_core::request::{ValueStatus, Wait, Waits};
-use raft_kv_core::store::restore::Bump;
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
 use raft_kv_core::telemetry::mass_delete::MassDelete;
 use raft_kv_core::telemetry::node_history::{
@@ -41,8 +40,8 @@ use raft_kv_core::telemetry::node_history::{
 use raft_kv_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
 use raft_kv_core::wire::{
-    Credentials, Frame, Hello, Lane, Packet, Part, PeerId, Prefix, RestoreOrder, RestorePlan,
-    RestoreRefusal, RestoreStep, VERSION, Welcome,
+    Credentials, Frame, Hello, PeerId, RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep,
+    VERSION, Welcome,
 };
 
 const ALARM: api::Alarm = api::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
@@ -51,25 +50,12 @@ const LAST_WRITE: LastWrite = LastWrite { revision: Revision(701), time: POINT.t
 
 const LEASE: LeaseId = LeaseId(0x1ea5e);
 
-/// Returns every sample frame with its name, which labels it in the golden files.
+/// Returns every sample frame of a client with its name, which labels it in the golden files.
 pub(crate) fn frames() -> Vec<(String, Frame)> {
     let mut frames = vec![("hello of a client".to_owned(), hello(None)), peer_hello(), welcome()];
     for error in errors() {
         frames.push((format!("goodbye {error:?}"), Frame::Goodbye(error)));
     }
-    let packet = |parts| {
-        Frame::Peer(Packet { position: 300, acknowledged: 20, wants_acknowledgement: true, parts })
-    };
-    for (name, body) in peer_bodies() {
-        frames.push((format!("peer {name}"), packet(vec![Part::Message(body)])));
-    }
-    let piece = Part::Piece { lane: Lane::Bulk, remaining_bytes: 5, data: "abc".into() };
-    frames.push(("peer piece".to_owned(), packet(vec![Part::Cancel(Lane::Clients), piece])));
-    let start = Part::Start { process_checksum: 9, received: Prefix { bytes: 3, checksum: 7 } };
-    frames.push(("peer start".to_owned(), packet(vec![start])));
-    let trial = vec![Part::Trial { bytes: 4096 }, Part::Padding("abc".into()), Part::TrialWon];
-    frames.push(("peer trial".to_owned(), packet(trial)));
-    frames.push(("peer nothing".to_owned(), packet(Vec::new())));
     for (name, request) in requests() {
         frames.push((format!("request {name}"), Frame::Request { id: 7, request }));
     }
@@ -122,6 +108,33 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.extend(auth_frames());
     frames.extend(reports_of_version_8());
     frames.extend(reports_of_version_9());
+    frames
+}
+
+/// Returns every sample frame that has a binary encoding: those of [`frames`], and the packets.
+pub(crate) fn binary_frames() -> Vec<(String, PeerFrame)> {
+    let mut frames = Vec::from_iter(frames().into_iter().map(|(name, frame)| (name, frame.into())));
+    let first_request = frames.iter().position(|(name, _)| name.starts_with("request "));
+    let later = frames.split_off(first_request.expect("there are requests"));
+    let packet = |parts| {
+        PeerFrame::Packet(Packet {
+            position: 300,
+            acknowledged: 20,
+            wants_acknowledgement: true,
+            parts,
+        })
+    };
+    for (name, body) in peer_bodies() {
+        frames.push((format!("peer {name}"), packet(vec![Part::Message(body)])));
+    }
+    let piece = Part::Piece { lane: Lane::Bulk, remaining_bytes: 5, data: "abc".into() };
+    frames.push(("peer piece".to_owned(), packet(vec![Part::Cancel(Lane::Clients), piece])));
+    let start = Part::Start { process_checksum: 9, received: Prefix { bytes: 3, checksum: 7 } };
+    frames.push(("peer start".to_owned(), packet(vec![start])));
+    let trial = vec![Part::Trial { bytes: 4096 }, Part::Padding("abc".into()), Part::TrialWon];
+    frames.push(("peer trial".to_owned(), packet(trial)));
+    frames.push(("peer nothing".to_owned(), packet(Vec::new())));
+    frames.extend(later);
     frames
 }
 

@@ -2,11 +2,13 @@
 
 use crate::heap::peak_of;
 use crate::samples::{
-    configuration, frames, reports_of_version_8, reports_of_version_9, requests, responses,
+    binary_frames, configuration, frames, reports_of_version_8, reports_of_version_9, requests,
+    responses,
 };
 use crate::{flip_every_bit, golden, hex};
 use raft_kv_core::announcement::{ForeignNode, LastWrite, Relation};
 use raft_kv_core::api::{DEPTH_MAX, ELEMENTS_MAX};
+use raft_kv_core::link::PeerFrame;
 use raft_kv_core::raft::{Configuration, NotReady};
 use raft_kv_core::replica::PeerBody;
 use raft_kv_core::request::{Reply, Request};
@@ -25,7 +27,7 @@ const BYTES_MAX: usize = 1 << 20;
 
 #[test]
 fn binary_frames_match_the_golden_file() {
-    let samples = frames().into_iter().map(|(name, frame)| (name, hex(&frame.encode())));
+    let samples = binary_frames().into_iter().map(|(name, frame)| (name, hex(&frame.encode())));
     golden("frames.golden", &samples.collect::<Vec<_>>());
 }
 
@@ -52,15 +54,18 @@ fn json_frames_match_the_golden_file() {
     let json = |(name, frame): (String, Frame)| {
         (name, serde_json::to_string(&frame).expect("frames encode"))
     };
-    let travels_as_json = |frame: &Frame| !matches!(frame, Frame::Peer(_));
-    let samples = frames().into_iter().filter(|(_, frame)| travels_as_json(frame)).map(json);
+    let samples = frames().into_iter().map(json);
     golden("json.golden", &samples.collect::<Vec<_>>());
 }
 
 #[test]
 fn frames_round_trip() {
+    for (name, frame) in binary_frames() {
+        assert_eq!(PeerFrame::decode(&frame.encode()).as_ref(), Ok(&frame), "{name}");
+        let is_packet = matches!(frame, PeerFrame::Packet(_));
+        assert_eq!(Frame::decode(&frame.encode()).is_err(), is_packet, "{name}");
+    }
     for (name, frame) in frames() {
-        assert_eq!(Frame::decode(&frame.encode()).as_ref(), Ok(&frame), "{name}");
         let json = serde_json::to_string(&frame).expect("frames encode");
         assert_eq!(serde_json::from_str::<Frame>(&json).expect("frames decode"), frame, "{name}");
     }
@@ -137,30 +142,31 @@ fn omitted_json_fields_get_their_defaults() {
 #[test]
 fn truncated_frames_and_trailing_bytes_are_rejected() {
     assert_eq!(Frame::decode(&[]), Err(DecodeError::Empty));
-    for (name, frame) in frames() {
+    for (name, frame) in binary_frames() {
         let mut bytes = frame.encode();
-        let is_packet = matches!(frame, Frame::Peer(_));
+        let is_packet = matches!(frame, PeerFrame::Packet(_));
         let checksum_start = bytes.len() - if is_packet { size_of::<u32>() } else { 0 };
         for length in 1..bytes.len() {
             let error =
                 if length < checksum_start { DecodeError::Malformed } else { DecodeError::Corrupt };
-            assert_eq!(Frame::decode(&bytes[..length]), Err(error), "{name}");
+            assert_eq!(PeerFrame::decode(&bytes[..length]), Err(error), "{name}");
         }
         bytes.push(0);
         let error = if is_packet { DecodeError::Corrupt } else { DecodeError::Trailing };
-        assert_eq!(Frame::decode(&bytes), Err(error), "{name}");
+        assert_eq!(PeerFrame::decode(&bytes), Err(error), "{name}");
     }
 }
 
 #[test]
 fn other_versions_are_rejected_with_a_version_error() {
-    for (_, frame) in frames() {
+    for (_, frame) in binary_frames() {
         let mut bytes = frame.encode();
-        for version in (0..=u8::MAX).filter(|version| {
-            *version != frame.version() && !(VERSION_MIN..=VERSION).contains(version)
-        }) {
+        let own = bytes[0];
+        for version in (0..=u8::MAX)
+            .filter(|version| *version != own && !(VERSION_MIN..=VERSION).contains(version))
+        {
             bytes[0] = version;
-            assert_eq!(Frame::decode(&bytes), Err(DecodeError::Version(version)));
+            assert_eq!(PeerFrame::decode(&bytes), Err(DecodeError::Version(version)));
         }
     }
 }
@@ -191,7 +197,7 @@ fn unsorted_or_duplicate_keys_in_sets_and_maps_are_rejected() {
 
 #[test]
 fn bit_flips_are_decoded_in_bounded_memory() {
-    for (name, frame) in frames() {
+    for (name, frame) in binary_frames() {
         flip_every_bit(&frame.encode(), |offset, bytes| {
             let _ = decode_within_bounds(&format!("{name}, byte {offset}"), bytes);
         });
@@ -201,7 +207,7 @@ fn bit_flips_are_decoded_in_bounded_memory() {
 #[test]
 fn random_mutations_are_decoded_in_bounded_memory() {
     let mut rng = Pcg32::seed_from_u64(1);
-    let samples: Vec<Vec<u8>> = frames().iter().map(|(_, frame)| frame.encode()).collect();
+    let samples: Vec<Vec<u8>> = binary_frames().iter().map(|(_, frame)| frame.encode()).collect();
     for round in 0..20_000 {
         let mut bytes = samples[rng.next_u32() as usize % samples.len()].clone();
         for _ in 0..1 + rng.next_u32() % 8 {
@@ -320,8 +326,8 @@ fn deeply_nested_transactions_and_results_are_rejected() {
     }
 }
 
-fn decode_within_bounds(what: &str, bytes: &[u8]) -> Result<Frame, DecodeError> {
-    let (frame, peak) = peak_of(|| Frame::decode(bytes));
+fn decode_within_bounds(what: &str, bytes: &[u8]) -> Result<PeerFrame, DecodeError> {
+    let (frame, peak) = peak_of(|| PeerFrame::decode(bytes));
     let bound = BYTES_MAX + BYTES_PER_BYTE_MAX * bytes.len();
     assert!(peak <= bound, "{what}: {} bytes took {peak} bytes of memory", bytes.len());
     frame

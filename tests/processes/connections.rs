@@ -10,10 +10,9 @@ use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId};
+use raft_kv_core::link::{Lane, Packet, Part, PeerFrame, Prefix};
 use raft_kv_core::request::Request;
-use raft_kv_core::wire::{
-    Frame, Hello, Lane, Packet, Part, PeerId, Prefix, VERSION, VERSION_MIN, client_frame_bytes_max,
-};
+use raft_kv_core::wire::{Frame, Hello, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max};
 use raft_kv_server::testing::PEER_PATH;
 use rustix::process::Signal;
 use std::future::ready;
@@ -65,7 +64,7 @@ fn malformed_or_unexpected_frames_close_the_connection_with_a_reason() {
             ("garbage", vec![VERSION, 0xff, 0xff, 0xff], "invalid"),
             ("an older version's frame", vec![VERSION_MIN - 1, 6], "invalid"),
             ("a second hello", hello(VERSION, None, None), "invalid"),
-            ("a peer's message", Frame::Peer(Packet::default()).encode(), "invalid"),
+            ("a peer's message", PeerFrame::Packet(Packet::default()).encode(), "invalid"),
             (
                 "an oversized frame",
                 vec![0; client_frame_bytes_max(REQUEST_BYTES_DEFAULT) + 1],
@@ -166,18 +165,18 @@ fn invalid_packet_closes_the_link() {
             start.clone(),
             Part::Piece { lane: Lane::Bulk, remaining_bytes, data: "junk".into() },
         ];
-        Frame::Peer(Packet { parts, ..Packet::default() })
+        PeerFrame::Packet(Packet { parts, ..Packet::default() })
     };
     let parts = vec![start.clone()];
     let acknowledgement =
-        Frame::Peer(Packet { acknowledged: u64::MAX, parts, ..Packet::default() });
+        PeerFrame::Packet(Packet { acknowledged: u64::MAX, parts, ..Packet::default() });
     block_on(async {
         for (what, frame, code) in [
             ("a malformed message", piece(0), "invalid"),
             ("an oversized message", piece(u32::MAX), "too_large"),
             ("a false acknowledgement", acknowledgement, "invalid"),
-            ("an unconfirmed hello", Frame::Peer(Packet::default()), "invalid"),
-            ("a client's frame", Frame::Observe, "invalid"),
+            ("an unconfirmed hello", PeerFrame::Packet(Packet::default()), "invalid"),
+            ("a client's frame", Frame::Observe.into(), "invalid"),
         ] {
             // Unknown peers are accepted: this could be a leader that is about to add the receiver.
             let mut socket = greet_as_peer(

@@ -10,7 +10,8 @@ use crate::membership::start_joining;
 use crate::startup::assert_startup_error;
 use futures_util::SinkExt;
 use raft_kv_core::id::{ClusterId, Incarnation};
-use raft_kv_core::wire::{Frame, Packet};
+use raft_kv_core::link::{Packet, PeerFrame};
+use raft_kv_core::wire::Frame;
 use raft_kv_server::testing::Identity;
 use std::fs;
 use std::sync::Arc;
@@ -395,7 +396,7 @@ impl DuplicateNode {
             block_on(async {
                 let packet = |parts| {
                     Message::Binary(
-                        Frame::Peer(Packet { parts, ..Packet::default() }).encode().into(),
+                        PeerFrame::Packet(Packet { parts, ..Packet::default() }).encode().into(),
                     )
                 };
                 let mut sockets = Vec::new();
@@ -403,7 +404,8 @@ impl DuplicateNode {
                     let mut socket = greet_as_peer(cluster_id, &address, peer_id(2, id)).await;
                     let start = start_of(peer_id(2, id));
                     socket.send(packet(vec![start])).await.unwrap();
-                    assert!(matches!(next_frame(&mut socket).await, Some(Frame::Peer(_))));
+                    let offer = socket.next().await.unwrap().unwrap().into_data();
+                    assert!(matches!(PeerFrame::decode(&offer), Ok(PeerFrame::Packet(_))));
                     sockets.push(socket);
                 }
                 connected.send(()).unwrap();

@@ -6,8 +6,8 @@ use crate::edit::{edit, rest};
 use crate::heap::peak_of;
 use crate::tape::Tape;
 use crate::{samples, snapshots};
-use raft_kv_core::api::Moment;
-use raft_kv_core::archive::{Point, Replay, Segment};
+use raft_kv_core::api::{Moment, Point, Segment};
+use raft_kv_core::archive::{Replay, decode_segment, encode_segment};
 use raft_kv_core::id::{Index, Revision, Term};
 use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::time::UnixTime;
@@ -28,10 +28,10 @@ pub(crate) fn check(bytes: &[u8]) {
     let backup = Snapshot { meta: samples::meta(), store: snapshots::store(&mut tape) };
     let encoded = if tape.below(16) == 0 { rest(&mut tape) } else { mutated_segment(&mut tape) };
 
-    let (segment, peak) = peak_of(|| Segment::decode(&encoded));
+    let (segment, peak) = peak_of(|| decode_segment(&encoded));
     assert!(peak <= BYTES_MAX, "{} bytes took {peak} bytes of memory", encoded.len());
     let Some(segment) = segment else { return };
-    assert_eq!(Segment::decode(&segment.encode()).as_ref(), Some(&segment));
+    assert_eq!(decode_segment(&encode_segment(&segment)).as_ref(), Some(&segment));
 
     let mut replay = Replay::new(backup, until);
     if segment.entries.iter().all(|entry| replay.apply(entry).is_ok()) {

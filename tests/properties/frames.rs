@@ -5,6 +5,7 @@ use crate::edit::{edit, rest};
 use crate::heap::peak_of;
 use crate::samples;
 use crate::tape::Tape;
+use raft_kv_core::link::PeerFrame;
 use raft_kv_core::wire::Frame;
 
 /// The memory a decoder may use per input byte. Entries and envelopes are large in memory but can
@@ -21,13 +22,11 @@ pub(crate) fn check(bytes: &[u8]) {
         0 => binary(&rest(&mut tape)),
         1 => json(&rest(&mut tape)),
         mode => {
-            let samples = samples::frames();
-            let (_, frame) = tape.pick(&samples);
             let is_binary = mode % 2 == 0;
             let mut bytes = if is_binary {
-                frame.encode()
+                tape.pick(&samples::binary_frames()).1.encode()
             } else {
-                serde_json::to_vec(frame).expect("frames encode")
+                serde_json::to_vec(&tape.pick(&samples::frames()).1).expect("frames encode")
             };
             while !tape.is_empty() {
                 edit(&mut bytes, &mut tape);
@@ -38,10 +37,12 @@ pub(crate) fn check(bytes: &[u8]) {
 }
 
 fn binary(bytes: &[u8]) {
-    let (frame, peak) = peak_of(|| Frame::decode(bytes));
+    let (frame, peak) = peak_of(|| PeerFrame::decode(bytes));
     assert_bounded(bytes, peak);
-    if let Ok(frame) = frame {
-        assert_round_trips(&frame);
+    match frame {
+        Ok(PeerFrame::Common(frame)) => assert_round_trips(&frame),
+        Ok(packet) => assert_eq!(PeerFrame::decode(&packet.encode()), Ok(packet)),
+        Err(_) => {}
     }
 }
 

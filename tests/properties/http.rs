@@ -4,12 +4,12 @@
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
-use raft_kv_core::config::{Config, Limits, Timing};
+use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::fencing::Fence;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_kv_core::raft::Member;
-use raft_kv_core::replica::Input;
+use raft_kv_core::replica::{Config, Input};
 use raft_kv_core::startup::{Directory, Flags};
 use raft_kv_core::wire::{Frame, Hello, VERSION};
 use raft_kv_server::testing::{

@@ -4,12 +4,12 @@
 use crate::disk::{Disk, SALT};
 use crate::show;
 use raft_kv_core::api::{CLUSTER_VERSION_MAX, Caller, WatchRequest};
-use raft_kv_core::config::{Config, Extensions, Limits, Timing};
+use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::fair::{Demand, Flow, Holder};
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket};
-use raft_kv_core::raft::{Durable, Entry};
+use raft_kv_core::raft::{Durable, Entry, Extensions};
 use raft_kv_core::replica::{
-    Dropped, Effects, Envelope, Fetch, Fetched, Input, Job, LogRead, Recall, Replica,
+    Config, Dropped, Effects, Envelope, Fetch, Fetched, Input, Job, LogRead, Recall, Replica,
 };
 use raft_kv_core::request::Request;
 use raft_kv_core::store::Accounts;

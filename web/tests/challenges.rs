@@ -1,7 +1,7 @@
 //! Plays every challenge's solution, and runs that must not count as one.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_kv_core::config::Extensions;
+use raft_kv_core::raft::Extensions;
 use raft_kv_core::time::Instant;
 use raft_web::sandbox::challenge::{ALL, Attempt, Challenge, Verdict, file};
 use raft_web::simulation::link::Link;

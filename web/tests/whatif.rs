@@ -41,8 +41,8 @@ fn correct_code_passes_every_check_in_every_demo() {
 #[cfg(injected_bugs)]
 mod injected {
     use super::*;
-    use raft_kv_core::config::Extensions;
     use raft_kv_core::injected::{Bug, inject};
+    use raft_kv_core::raft::Extensions;
     use raft_kv_sim::scenario::{Failure, Scenario};
     use raft_kv_sim::{HarmKind, Property, linearizability};
     use raft_web::render;

@@ -8,10 +8,11 @@ use raft_kv_core::api::{
 use raft_kv_core::config::Timing;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{NodeId, Ticket};
+use raft_kv_core::link::{Packet, Part, PeerFrame};
 use raft_kv_core::replica::{Envelope, Input};
 use raft_kv_core::request::{Reply, Request, Response, StoreStatus};
 use raft_kv_core::time::{Instant, UnixTime, micros};
-use raft_kv_core::wire::{Frame, Packet, Part};
+use raft_kv_core::wire::Frame;
 use std::time::Duration;
 
 /// The time between two batches of requests. It is well within a heartbeat interval.
@@ -192,8 +193,8 @@ impl Cluster {
             if parts.is_empty() {
                 continue;
             }
-            let frame = Frame::Peer(Packet { parts, ..Packet::default() }).encode();
-            let Ok(Frame::Peer(packet)) = Frame::decode(&frame) else {
+            let frame = PeerFrame::Packet(Packet { parts, ..Packet::default() }).encode();
+            let Ok(PeerFrame::Packet(packet)) = PeerFrame::decode(&frame) else {
                 panic!("a peer's frame cannot be decoded");
             };
             for part in packet.parts {

@@ -36,3 +36,20 @@ impl Backups {
             Some(record);
     }
 }
+
+/// How a restore raises the revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Bump {
+    /// Skips past the backup's revision and past this one. The new cluster then
+    /// jumps to a revision that follows from its leader's clock.
+    ToClock(Revision),
+    /// Adds exactly this number. 0 keeps the revision and the history.
+    By(u64),
+}
+
+impl Default for Bump {
+    fn default() -> Self {
+        Self::ToClock(Revision(0))
+    }
+}

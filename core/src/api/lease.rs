@@ -2,9 +2,8 @@
 
 use crate::api::auth::Name;
 use crate::bytes::Bytes;
-use crate::collections::bounded;
 use crate::id::{LeaseId, Revision};
-use crate::text;
+use crate::{bounded, text};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 

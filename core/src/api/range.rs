@@ -1,12 +1,11 @@
 //! Key ranges, and range reads with etcd's filters, sorting and limits.
 
 use crate::bytes::Bytes;
-use crate::collections::key::SHORT_BYTES_MAX;
-use crate::collections::packed_keys::PACKED_BYTES_MAX;
 use crate::config::Limits;
 use crate::id::{LeaseId, Revision};
 use crate::text;
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 
 /// A set of adjacent keys. Keys are ordered bytewise.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -147,11 +146,13 @@ impl Item {
     /// What [`Item::size`] counts apart from the key and the value.
     pub(crate) const FIELD_BYTES: usize = 48;
 
-    /// The memory that an item needs for its own copy of `key`, in bytes. The store shares only
-    /// long keys with its results, and [`Item::OVERHEAD_BYTES`] covers a short one.
+    /// The lengths of the keys that an item has its own copy of. The store shares only longer keys
+    /// with its results, and [`Item::OVERHEAD_BYTES`] covers a shorter one.
+    pub const COPIED_KEY_LENGTHS: RangeInclusive<usize> = 23..=96;
+
+    /// The memory that an item needs for its own copy of `key`, in bytes.
     pub(crate) fn key_copy_bytes(key: &[u8]) -> usize {
-        let is_medium = (SHORT_BYTES_MAX + 1..=PACKED_BYTES_MAX).contains(&key.len());
-        if is_medium { key.len() } else { 0 }
+        if Self::COPIED_KEY_LENGTHS.contains(&key.len()) { key.len() } else { 0 }
     }
 
     /// Whether this item of a change or of a key's history stands for a delete.

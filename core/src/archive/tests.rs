@@ -1,6 +1,6 @@
 use super::*;
 use crate::api::{AuthChange, Caller, Condition, Put, Secret, Session};
-use crate::id::{ClientId, LeaseId, Sequence};
+use crate::id::{ClientId, Incarnation, LeaseId, Sequence};
 
 const KEY: &[u8] = b"the key that signs tokens";
 
@@ -75,8 +75,9 @@ fn the_key_for_tokens_is_withheld_and_the_replay_has_the_same_hash() {
         Write::Auth(AuthChange::Enable { token_key: token_key() }),
     ]);
     let has_key = |bytes: Vec<u8>| bytes.windows(KEY.len()).any(|it| it == KEY);
-    let encode =
-        |entries: &[Entry]| Segment { entries: entries.to_vec(), end: Point::default() }.encode();
+    let encode = |entries: &[Entry]| {
+        encode_segment(&Segment { entries: entries.to_vec(), end: Point::default() })
+    };
     let archived: Vec<Entry> = entries.iter().cloned().map(without_token_key).collect();
     assert!(has_key(encode(&entries)) && !has_key(encode(&archived)));
     let real = replay(Snapshot::default(), &entries, None).finish();
@@ -109,6 +110,6 @@ fn a_segment_with_too_many_entries_is_refused() {
     for (count, is_valid) in [(SEGMENT_ENTRIES_MAX, true), (SEGMENT_ENTRIES_MAX + 1, false)] {
         let segment =
             Segment { entries: vec![entry.clone(); count as usize], ..Segment::default() };
-        assert_eq!(Segment::decode(&segment.encode()).is_some(), is_valid);
+        assert_eq!(decode_segment(&encode_segment(&segment)).is_some(), is_valid);
     }
 }

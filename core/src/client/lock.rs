@@ -31,7 +31,7 @@ fn suffix(lease: LeaseId) -> String {
 }
 
 /// Whether `item` has the form of a contender's key: it is named after its own lease.
-pub(super) fn is_contender(item: &Item) -> bool {
+pub(crate) fn is_contender(item: &Item) -> bool {
     item.lease.is_some_and(|lease| item.key.ends_with(suffix(lease).as_bytes()))
 }
 

@@ -4,14 +4,18 @@
 //! on top of its length. Here a search reads a few adjacent cache lines, and a key costs 2 bytes
 //! more than its length, or 10 if the list is sorted.
 
+use crate::api::Item;
 use crate::collections::cow_map::{KeyArray, NODE_CAPACITY};
-use crate::collections::key::{Key, KeyRef};
+use crate::collections::key::{Key, KeyRef, SHORT_BYTES_MAX};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// A longer key is shared instead of being packed. That bounds what a change to a list has to move,
 /// and what a result has to copy.
 pub(crate) const PACKED_BYTES_MAX: usize = 96;
+
+const _: () = assert!(*Item::COPIED_KEY_LENGTHS.start() == SHORT_BYTES_MAX + 1);
+const _: () = assert!(*Item::COPIED_KEY_LENGTHS.end() == PACKED_BYTES_MAX);
 
 /// Up to [`NODE_CAPACITY`] keys, in any order.
 #[derive(Clone, Debug, Default)]

@@ -6,6 +6,7 @@
 //! again to the part that one tenant may have, which leaves room for another's largest message.
 
 use crate::fair::{FairQueue, Flow};
+use crate::request::Request;
 use crate::time::Instant;
 use std::collections::BTreeMap;
 
@@ -27,6 +28,17 @@ pub enum Purpose {
     Reply,
     /// Watch events that the client has not read yet.
     Events,
+}
+
+impl Purpose {
+    /// What the memory of `request` counts as.
+    pub fn of(request: &Request) -> Self {
+        match request {
+            Request::Read { .. } => Self::Read,
+            Request::Write { write, .. } if write.can_put() => Self::Write,
+            _ => Self::Control,
+        }
+    }
 }
 
 const PURPOSES: usize = Purpose::Events as usize + 1;

@@ -14,10 +14,10 @@ use crate::error::Error;
 use crate::id::Ticket;
 use crate::link::lane::{Receiver, SMALL_MESSAGE_BYTES_MAX, Sender};
 use crate::link::window::Window;
-use crate::link::{Output, Settings, violation};
+use crate::link::{Lane, Output, Packet, Part, Prefix, Settings, violation};
 use crate::replica::{Envelope, Input, PeerBody};
 use crate::time::Instant;
-use crate::wire::{Lane, Packet, Part, PeerId, Prefix};
+use crate::wire::PeerId;
 
 /// What a packet counts for apart from its parts, in bytes.
 const HEADER_BYTES: usize = 12;

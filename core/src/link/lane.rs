@@ -5,12 +5,12 @@ use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::fair::{FairQueue, Flow};
 use crate::id::{EntryId, Index, StreamId, Ticket};
-use crate::link::violation;
+use crate::link::packet::{LANE_PARTS_MAX, MESSAGE_BYTES_MAX};
+use crate::link::{Lane, Part, Prefix, violation};
 use crate::raft::{Body, Message};
 use crate::replica::PeerBody;
 use crate::request::Request;
 use crate::time::Instant;
-use crate::wire::{LANE_PARTS_MAX, Lane, MESSAGE_BYTES_MAX, Part, Prefix};
 use std::collections::VecDeque;
 
 /// A forwarded write takes [`Lane::Bulk`] if its encoding has more bytes than this.

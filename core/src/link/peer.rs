@@ -3,10 +3,10 @@
 use crate::error::Error;
 use crate::id::{NodeId, Process, Ticket};
 use crate::link::channel::Channel;
-use crate::link::{ConnectionId, Failure, Local, Output, Settings, violation};
+use crate::link::{ConnectionId, Failure, Local, Output, Packet, PeerFrame, Settings, violation};
 use crate::replica::Input;
 use crate::time::{Instant, micros};
-use crate::wire::{Frame, Hello, Packet, PeerId};
+use crate::wire::{Frame, Hello, PeerId};
 use rand_core::Rng as _;
 use std::time::Duration;
 
@@ -167,28 +167,30 @@ impl Peer {
         local: &mut Local,
         now: Instant,
         connection: ConnectionId,
-        frame: Frame,
+        frame: PeerFrame,
     ) {
         let is_link = self.link.as_ref().is_some_and(|link| link.connection == connection);
         if !is_link && self.handshake(connection).is_none() {
             return;
         }
         let handled = match frame {
-            Frame::Goodbye(error) => {
-                let is_member = self.address.is_some();
-                // A joining node cannot tell members from others, and has nothing to lose. If it
-                // ignored the verdict, its leader would refuse it for ever (seed 138084554).
-                if (is_member || local.is_joining)
-                    && error == (Error::OlderCopy { node: local.identity.node })
-                {
-                    local.outputs.push(Output::StaleDirectory);
+            PeerFrame::Packet(packet) if is_link => self.on_packet(local, now, packet),
+            PeerFrame::Packet(packet) => self.on_first_packet(local, now, connection, packet),
+            PeerFrame::Common(frame) => match *frame {
+                Frame::Goodbye(error) => {
+                    let is_member = self.address.is_some();
+                    // A joining node cannot tell members from others, and has nothing to lose. If
+                    // it ignored the verdict, its leader would refuse it for ever (seed 138084554).
+                    if (is_member || local.is_joining)
+                        && error == (Error::OlderCopy { node: local.identity.node })
+                    {
+                        local.outputs.push(Output::StaleDirectory);
+                    }
+                    return self.end(local, now, connection, Failure::Rejected(error), None);
                 }
-                return self.end(local, now, connection, Failure::Rejected(error), None);
-            }
-            Frame::Peer(packet) if is_link => self.on_packet(local, now, packet),
-            Frame::Peer(packet) => self.on_first_packet(local, now, connection, packet),
-            Frame::Hello(hello) => self.on_hello(local, now, connection, hello),
-            _ => Err(violation("unexpected frame between peers")),
+                Frame::Hello(hello) => self.on_hello(local, now, connection, hello),
+                _ => Err(violation("unexpected frame between peers")),
+            },
         };
         if let Err(error) = handled {
             self.end(local, now, connection, Failure::Rejected(error.clone()), Some(error));
@@ -324,15 +326,15 @@ impl Peer {
         local: &Local,
         now: Instant,
         connection: ConnectionId,
-    ) -> Option<Frame> {
+    ) -> Option<PeerFrame> {
         if self.link.as_ref().is_some_and(|link| link.connection == connection) {
-            return self.channel.next_packet(now).map(Frame::Peer);
+            return self.channel.next_packet(now).map(PeerFrame::Packet);
         }
         Some(match self.handshake(connection)?.owes.take()? {
-            Step::Hello => local.hello(self.id),
+            Step::Hello => local.hello(self.id).into(),
             Step::Offer => {
                 let parts = vec![self.channel.start(&local.process(self.id))];
-                Frame::Peer(Packet { parts, ..Packet::default() })
+                PeerFrame::Packet(Packet { parts, ..Packet::default() })
             }
         })
     }

@@ -3,10 +3,11 @@ use super::*;
 use crate::api::{Caller, Condition, Write};
 use crate::fair::Flow;
 use crate::id::{EntryId, Incarnation, Index, Round, StartId, StreamId, Ticket};
+use crate::link::{Lane, Packet, Part, Prefix};
 use crate::raft::{self, Body, Durable, Entry, Member, Message, Payload, VoteRejection};
 use crate::replica::{StateCheckId, StateCheckMessage, Testimony};
 use crate::time::ClusterTime;
-use crate::wire::{DecodeError, Lane, Packet, Part, Prefix};
+use crate::wire::DecodeError;
 use std::collections::VecDeque;
 
 fn settings() -> Settings {
@@ -48,7 +49,7 @@ struct Race {
     links_made: usize,
 }
 
-type End = (Option<ConnectionId>, VecDeque<Option<Frame>>);
+type End = (Option<ConnectionId>, VecDeque<Option<PeerFrame>>);
 
 impl Race {
     fn flush(&mut self, node: usize) {
@@ -109,8 +110,8 @@ fn link_to(links: &mut Links, now: Instant, peer: PeerId) -> Result<ConnectionId
     Ok(connection)
 }
 
-fn packet(part: Part) -> Frame {
-    Frame::Peer(Packet { parts: vec![part], ..Packet::default() })
+fn packet(part: Part) -> PeerFrame {
+    PeerFrame::Packet(Packet { parts: vec![part], ..Packet::default() })
 }
 
 /// Node `id`, which is no member, as it greets node 1.
@@ -123,7 +124,11 @@ fn only_a_member_can_declare_a_directory_stale() {
     for (peer, is_heeded) in [(process(2, 1), true), (non_member(9), false)] {
         let mut links = links(1);
         let connection = link_to(&mut links, at(0), peer).unwrap();
-        links.receive(at(0), connection, Frame::Goodbye(Error::OlderCopy { node: NodeId(1) }));
+        links.receive(
+            at(0),
+            connection,
+            Frame::Goodbye(Error::OlderCopy { node: NodeId(1) }).into(),
+        );
         assert_eq!(links.take_outputs().any(|it| it == Output::StaleDirectory), is_heeded);
     }
 }
@@ -134,7 +139,7 @@ fn node_that_knows_no_members_learns_from_any_peer_that_its_directory_is_stale()
     let mut links = links(1);
     links.set_members(&Configuration::default());
     let connection = link_to(&mut links, at(0), non_member(9)).unwrap();
-    links.receive(at(0), connection, Frame::Goodbye(Error::OlderCopy { node: NodeId(1) }));
+    links.receive(at(0), connection, Frame::Goodbye(Error::OlderCopy { node: NodeId(1) }).into());
     assert!(links.take_outputs().any(|output| output == Output::StaleDirectory));
 }
 
@@ -159,9 +164,9 @@ fn no_flipped_bit_leaves_a_packet_that_decodes() {
     for bit in 0..8 * bytes.len() {
         let mut corrupt = bytes.clone();
         corrupt[bit / 8] ^= 1 << (bit % 8);
-        assert!(Frame::decode(&corrupt).is_err(), "bit {bit}");
+        assert!(PeerFrame::decode(&corrupt).is_err(), "bit {bit}");
     }
-    assert_eq!(Frame::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Corrupt));
+    assert_eq!(PeerFrame::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Corrupt));
 }
 
 #[test]
@@ -206,7 +211,7 @@ fn successor_takes_over_after_one_missed_ping_and_a_copy_elsewhere_does_not() {
     let (mut links, taken) = (links(1), Err(Error::NodeTaken { node: NodeId(2) }));
     let old = link_to(&mut links, at(0), process(2, 5)).unwrap();
     assert_eq!(link_to(&mut links, at(0), process(2, 6)), taken);
-    links.receive(at(1), old, Frame::Peer(Packet::default()));
+    links.receive(at(1), old, PeerFrame::Packet(Packet::default()));
     assert_eq!(link_to(&mut links, at(200), process(2, 6)), taken, "the old process has answered");
     let copy = PeerId { address: "staging:1".to_owned(), ..process(2, 6) };
     assert_eq!(link_to(&mut links, at(400), copy), taken);
@@ -285,7 +290,7 @@ fn message_is_dropped_if_the_build_of_its_recipient_cannot_decode_it() {
         let envelopes = all.iter().cloned().map(|body| Envelope { from, incarnation, to, body });
         links.send(at(0), &raft, envelopes.collect());
         let mut sent = Vec::new();
-        while let Some(Frame::Peer(packet)) = links.next_frame(at(0), connection) {
+        while let Some(PeerFrame::Packet(packet)) = links.next_frame(at(0), connection) {
             sent.extend(packet.parts.into_iter().filter_map(|part| match part {
                 Part::Message(body) => Some(body),
                 _ => None,

@@ -11,8 +11,8 @@
 //! pauses now and then to get such a ping.
 
 use crate::link::Settings;
+use crate::link::packet::PIECE_BYTES_MAX;
 use crate::time::Instant;
-use crate::wire::PIECE_BYTES_MAX;
 use std::collections::VecDeque;
 use std::time::Duration;
 

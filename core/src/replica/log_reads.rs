@@ -7,8 +7,8 @@
 //! The driver reads the entries that have left memory from the disk, for one page at a time. A node
 //! has no points from before its start, so all entries up to then must fit into one large page.
 
-use crate::api::Caller;
-use crate::archive::{Lineage, LogPage, Point, Segment, without_token_key};
+use crate::api::{Caller, LogPage, Point, Segment};
+use crate::archive::{self, without_token_key};
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{Index, Ticket};
@@ -127,7 +127,7 @@ impl PageEnds {
         self.fetched = Some(DiskPage {
             ticket: reader.ticket,
             after: reader.after,
-            previous_mark: previous.map(|entry| Point::mark(entry.term, entry.time)),
+            previous_mark: previous.map(|entry| archive::mark(entry.term, entry.time)),
             entries: is_complete.then_some(entries),
         });
         Some(reader)
@@ -187,10 +187,10 @@ impl PageEnds {
         // A page is bounded, and no job could read the log, so it may exceed the budget.
         let _ = budget.spend(1 + items / ENTRIES_PER_UNIT);
         let previous = log.entry(after).filter(|_| after < head.index);
-        let previous_mark = previous.map(|entry| Point::mark(entry.term, entry.time));
+        let previous_mark = previous.map(|entry| archive::mark(entry.term, entry.time));
         let previous_mark = previous_mark.or(fetched.and_then(|page| page.previous_mark));
         let reply = Reply::Log(Box::new(LogPage {
-            lineage: Lineage::of(state.raft.configuration(), &state.store),
+            lineage: state.store.lineage(state.raft.configuration()),
             head,
             segment,
             previous_mark: previous_mark.or((after == head.index).then_some(head.mark)),
@@ -204,8 +204,8 @@ impl PageEnds {
 
 /// The point after the last applied entry.
 fn head(state: &State) -> Point {
-    let mark = Point::mark(state.applied.term, state.applied_time());
-    Point::new(state.applied.index, mark, &state.store)
+    let mark = archive::mark(state.applied.term, state.applied_time());
+    archive::point(state.applied.index, mark, &state.store)
 }
 
 /// The index after which pages may begin. The entries before a purge have the purged data.

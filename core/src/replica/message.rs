@@ -1,8 +1,6 @@
 //! The messages between replicas.
 
 use crate::api::{Caller, Session, UNDO_VERSION, Write};
-use crate::binary;
-use crate::collections::bounded;
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{Incarnation, NodeId, Term, Ticket};
@@ -10,6 +8,7 @@ use crate::raft::{Body, Message, Profile, VoteRejection};
 use crate::replica::storage::{BackfillMessage, RepairMessage};
 use crate::replica::{ClockMessage, QuotaMessage, SpeedMessage, StateCheckMessage, Testimony};
 use crate::request::{Applied, Request};
+use crate::{binary, bounded};
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// The most tickets in an inquiry.

@@ -1,8 +1,8 @@
 //! What every part of a replica may read, and none may change.
 
-use crate::config::Config;
 use crate::id::{EntryId, Index, NodeId, Term};
 use crate::raft::Raft;
+use crate::replica::Config;
 use crate::store::Store;
 use crate::time::{ClusterTime, Instant, micros};
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! What a driver can read from a replica.
 
-use crate::announcement::{LastWrite, Standing};
-use crate::archive::Lineage;
+use crate::announcement::Standing;
 use crate::config::Limits;
 use crate::error::Limit;
 use crate::id::{Incarnation, Index, NodeId};
@@ -20,7 +19,7 @@ impl Replica {
     /// What the node's announcements depend on.
     pub fn standing(&self) -> Standing<'_> {
         let raft = &self.state.raft;
-        let last_write = (!raft.inspect().is_loading()).then(|| LastWrite::of(&self.state.store));
+        let last_write = (!raft.inspect().is_loading()).then(|| self.state.store.last_write());
         Standing {
             configuration: raft.configuration(),
             has_formed: raft.inspect().cluster_incarnation() != Incarnation::UNKNOWN,
@@ -72,7 +71,7 @@ impl Replica {
             state_check: self.state_checks.status(&self.state),
             alarms: self.state.store.alarms().collect(),
             backups: self.state.store.backups(),
-            first_cluster: Lineage::of(raft.configuration(), &self.state.store).first_cluster,
+            first_cluster: self.state.store.lineage(raft.configuration()).first_cluster,
             wall_time_lead_seconds: self.state.store.wall_time_lead().as_secs(),
             waits: self.waits(),
             txn_limits: TxnLimits {

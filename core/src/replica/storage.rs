@@ -46,7 +46,6 @@ pub use protocol::{StorageInput, StorageTask};
 pub use repair_message::RepairMessage;
 pub(super) use repair_message::{Message, Request};
 pub(super) use repairs::{Copies, RepairStep};
-pub use space::{LOG_BYTES, free_bytes_needed};
 pub(super) use waits::{Backpressure, DiskWaits};
 
 use crate::id::Revision;

@@ -19,7 +19,7 @@
 //! set back, can hide a contradiction, but never invents one.
 
 use crate::api::{Alarm, Write};
-use crate::collections::bounded;
+use crate::bounded;
 use crate::error::AlarmKind;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Term};
 use crate::raft::{Body, Message};

@@ -1,7 +1,7 @@
 //! The table of [claims](super::txn::Op::Claim).
 
-use crate::api::Key;
 use crate::collections::cow_map::CowMap;
+use crate::collections::key::Key;
 use crate::id::ClaimId;
 
 /// The claim of each key that has one. Only existing keys do.

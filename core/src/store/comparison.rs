@@ -32,18 +32,16 @@ const FOUND_BYTES_MIN: usize = 256 << 10;
 /// one of this many.
 const READ_BYTES_MIN: usize = 64 << 10;
 
-impl Compare {
-    /// The value of `version`, if the result depends on its bytes.
-    pub(super) fn compared_value<'a>(&self, version: Version<'a>) -> Option<&'a Value> {
-        let Target::Value(operand) = &self.target else { return None };
-        let needs_order = matches!(self.relation, Relation::Greater | Relation::Less);
-        version.data.value.as_ref().filter(|value| needs_order || value.len() == operand.len())
-    }
+/// The value of `version`, if the result of `compare` depends on its bytes.
+pub(super) fn compared_value<'a>(compare: &Compare, version: Version<'a>) -> Option<&'a Value> {
+    let Target::Value(operand) = &compare.target else { return None };
+    let needs_order = matches!(compare.relation, Relation::Greater | Relation::Less);
+    version.data.value.as_ref().filter(|value| needs_order || value.len() == operand.len())
+}
 
-    /// The length of that value, if it is large.
-    fn large_bytes(&self, version: Version<'_>) -> Option<usize> {
-        self.compared_value(version).map(Value::len).filter(|bytes| *bytes > SMALL_BYTES_MAX)
-    }
+/// The length of that value, if it is large.
+fn large_bytes(compare: &Compare, version: Version<'_>) -> Option<usize> {
+    compared_value(compare, version).map(Value::len).filter(|bytes| *bytes > SMALL_BYTES_MAX)
 }
 
 /// The state of the comparisons of one transaction, including the nested ones.
@@ -71,7 +69,7 @@ impl<'a> Comparisons<'a> {
         version: Version<'_>,
         is_nested: bool,
     ) -> Result<(), Failure> {
-        let Some(bytes) = compare.large_bytes(version) else { return Ok(()) };
+        let Some(bytes) = large_bytes(compare, version) else { return Ok(()) };
         let is_named = !is_nested && matches!(compare.keys, KeyRange::Key(_));
         self.counted_bytes += bytes.max(if is_named { NAMED_BYTES_MIN } else { FOUND_BYTES_MIN });
         if self.counted_bytes > COMPARED_BYTES_MAX {
@@ -108,7 +106,7 @@ impl<'a> Comparisons<'a> {
                 deleted_at.max(store.compact_revision()).0.cast_signed().cmp(operand)
             }
             Target::Value(operand) => {
-                match version.map(|version| compare.compared_value(version)) {
+                match version.map(|version| compared_value(compare, version)) {
                     Some(Some(value)) => self.order_of(value, operand, store, budget)?,
                     Some(None) => return Ok(compare.relation == Relation::NotEqual),
                     None => return Ok(false),
@@ -175,7 +173,7 @@ impl Store {
     pub(crate) fn compared_bytes(&self, txn: &Txn) -> usize {
         let of_compare = |compare: &Compare| match (&compare.target, &compare.keys) {
             (Target::Value(_), KeyRange::Key(key)) => {
-                let large = self.mvcc.get(key).and_then(|version| compare.large_bytes(version));
+                let large = self.mvcc.get(key).and_then(|version| large_bytes(compare, version));
                 large.map_or(0, |bytes| bytes.max(READ_BYTES_MIN))
             }
             (Target::Value(_), _) => {

@@ -15,8 +15,9 @@
 
 mod owners;
 
-use crate::api::{Key, Name};
+use crate::api::Name;
 use crate::collections::cow_map::CowMap;
+use crate::collections::key::Key;
 use crate::id::LeaseId;
 use crate::store::version::Written;
 use crate::time::{ClusterTime, micros};

@@ -19,8 +19,9 @@ mod references;
 mod search;
 mod sort;
 
-use crate::api::{Failure, Key, KeyRef, Stamp};
+use crate::api::{Failure, Stamp};
 use crate::collections::cow_map::CowMap;
+use crate::collections::key::{Key, KeyRef};
 use crate::collections::packed_keys::SortedKeys;
 use crate::id::{LeaseId, Revision};
 use crate::store::footprint::COPIED_KEY_BYTES_MAX;

@@ -1,6 +1,6 @@
 //! Finds the versions that refer to [large values](crate::values), to verify and repair those.
 
-use crate::api::Key;
+use crate::collections::key::Key;
 use crate::order::Order as _;
 use crate::store::Store;
 use crate::store::budget::WorkBudget;

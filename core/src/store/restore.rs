@@ -1,9 +1,11 @@
 //! Prepares a store for a new cluster: from a backup, or from the history of another database.
 //! Also lists the content of a store for another database.
 
-use crate::api::{AuthChange, Backups, Item, Stamp, TTL_MAX, TTL_MIN};
+use crate::announcement::LastWrite;
+use crate::api::{AuthChange, Backups, Bump, Item, Lineage, Stamp, TTL_MAX, TTL_MIN};
 use crate::bytes::Bytes;
 use crate::id::{Incarnation, LeaseId, Revision};
+use crate::raft::Configuration;
 use crate::store::auth::Auth;
 use crate::store::journal::Journal;
 use crate::store::jump::REVISION_MAX;
@@ -11,30 +13,24 @@ use crate::store::version::{Position, Version, VersionData};
 use crate::store::{Purge, Store};
 use crate::time::ClusterTime;
 use crate::values::{CorruptFile, ValueReader};
-use serde::{Deserialize, Serialize};
-
-/// How a restore raises the revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Bump {
-    /// Skips past the backup's revision and past this one. The new cluster then
-    /// [jumps](Store::await_first_revision) to a revision that follows from its leader's clock.
-    ToClock(Revision),
-    /// Adds exactly this number. 0 keeps the revision and the history.
-    By(u64),
-}
-
-impl Default for Bump {
-    fn default() -> Self {
-        Self::ToClock(Revision(0))
-    }
-}
 
 impl Store {
     /// The timestamp of the last applied command. A cluster that starts from this store must
     /// resume its clock there, or leases would not expire until it has caught up.
     pub fn last_command_time(&self) -> ClusterTime {
         self.leases.clock.last_command
+    }
+
+    /// The lineage of the cluster with this configuration and store.
+    pub fn lineage(&self, configuration: &Configuration) -> Lineage {
+        let cluster = configuration.cluster_incarnation;
+        Lineage { cluster, first_cluster: self.ancestor().unwrap_or(cluster) }
+    }
+
+    /// The latest write. The revision jump of a restore does not count as one.
+    pub fn last_write(&self) -> LastWrite {
+        let revision = self.written_revision();
+        LastWrite { revision, time: self.time_of(revision) }
     }
 
     /// The store with which a restored cluster starts.

@@ -16,10 +16,8 @@ const KNOWN_MIN: usize = 4_096;
 /// The most memory of a known author apart from its name, in bytes.
 const AUTHOR_BYTES: usize = 96;
 
-impl Author {
-    fn heap_bytes(&self) -> usize {
-        AUTHOR_BYTES + self.name().map_or(0, |name| name.len())
-    }
+fn heap_bytes(author: &Author) -> usize {
+    AUTHOR_BYTES + author.name().map_or(0, |name| name.len())
 }
 
 /// Makes the stamps of a store. Only the times are replicated state.
@@ -88,10 +86,10 @@ impl Stamps {
                     || author.name().is_some_and(|name| Arc::strong_count(name) > 1)
             };
             self.known = Arc::new(self.known.iter().filter(is_used).cloned().collect());
-            self.known_bytes = self.known.iter().map(|author| author.heap_bytes()).sum();
+            self.known_bytes = self.known.iter().map(|author| heap_bytes(author)).sum();
             self.in_use = self.known.len();
         }
-        self.known_bytes += author.heap_bytes();
+        self.known_bytes += heap_bytes(&author);
         let author = Arc::new(author);
         Arc::make_mut(&mut self.known).insert(author.clone());
         author

@@ -3,14 +3,14 @@
 //! Replicas that have applied the same commands yield the same parts, however much garbage each has
 //! collected. Snapshots encode this sequence, so one leader can resume another's transfer.
 
-use crate::api::{Alarm, Backups, Key, Name, Settings, Stamp};
+use crate::api::{Alarm, Backups, Name, Settings, Stamp};
 use crate::binary;
 use crate::checksum::crc32;
+use crate::collections::key::Key;
 use crate::files::Directory;
 use crate::id::{ClaimId, ClientId, Incarnation, Index, LeaseId, Revision};
 use crate::store::auth::{Auth, Cutoffs};
-use crate::store::jump::Jump;
-use crate::store::jump::REVISION_MAX;
+use crate::store::jump::{Jump, REVISION_MAX};
 use crate::store::lease::{Lease, LeaseClock, Leases};
 use crate::store::mvcc::Mvcc;
 use crate::store::session::{CachedResponse, Sessions};

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
-use crate::store::comparison::Comparisons;
+use crate::store::comparison::{Comparisons, compared_value};
 use crate::store::version::{Change, Position, Version};
 use crate::values::{CorruptFile, ValueId};
 use std::borrow::Cow;
@@ -229,7 +229,7 @@ impl Store {
                 let mvcc = &self.mvcc;
                 let unlimited = &mut WorkBudget::new(usize::MAX);
                 mvcc.scan_while(keys, mvcc.head(), false, unlimited, |version, _| {
-                    let value = compare.compared_value(version);
+                    let value = compared_value(compare, version);
                     value
                         .map_or(Ok(()), |value| budget.check_readable(&self.values, value))
                         .map(|()| true)

@@ -1,8 +1,9 @@
 //! A version of a key, its position in the history, and the change that wrote it.
 
-use crate::api::{Item, Key, KeyRef, Stamp};
+use crate::api::{Item, Stamp};
 use crate::bytes::{Bytes, allocated};
 use crate::collections::cow_map::Summary;
+use crate::collections::key::{Key, KeyRef};
 use crate::config::SMALL_BYTES_MAX;
 use crate::id::{LeaseId, Revision};
 use crate::time::ClusterTime;

@@ -2,7 +2,7 @@
 
 use crate::escape;
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::Namespace;
+use raft_kv_core::plan::Namespace;
 
 /// Where Kubernetes keeps its objects, unless its `--etcd-prefix` says otherwise.
 pub(super) const REGISTRY: &[u8] = b"/registry/";

@@ -7,7 +7,7 @@ use super::key::{Key, Kind, NAMESPACES, REGISTRY};
 use crate::protobuf::{Content, Fields};
 use raft_kv_core::api::Item;
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::{Journal, Step};
+use raft_kv_core::plan::{Journal, Step};
 use serde_json::Value as Json;
 
 /// How an object in protobuf begins.

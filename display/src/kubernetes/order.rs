@@ -16,7 +16,7 @@
 
 use super::key::Kind;
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::{Skip, Step};
+use raft_kv_core::plan::{Skip, Step};
 use std::collections::BTreeMap;
 
 /// The pause after a layer, and what each of the layer's keys adds to it, in milliseconds.

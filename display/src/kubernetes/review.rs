@@ -9,8 +9,8 @@ use super::volumes::{self, Claim};
 use crate::escape;
 use raft_kv_core::api::{Item, RangeResult, Read};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::{Header, Skip, Step};
 use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::plan::{Header, Skip, Step};
 use raft_kv_core::request::Response;
 use std::collections::{BTreeMap, BTreeSet};
 

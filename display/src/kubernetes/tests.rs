@@ -1,9 +1,9 @@
 use super::*;
 use raft_kv_core::api::{Item, KeyRange, RangeResult, Read};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::{Goal, Header, Journal, Selection, Step};
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::id::{Incarnation, Revision};
+use raft_kv_core::plan::{Goal, Header, Journal, Selection, Step};
 use raft_kv_core::request::{Reply, Response};
 use serde_json::{Value as Json, json};
 

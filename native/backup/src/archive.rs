@@ -37,7 +37,7 @@ pub use verify::Verified;
 
 use crate::error::{BackupError, ErrorKind};
 use bucket::Bucket;
-use raft_kv_core::archive::Lineage;
+use raft_kv_core::api::Lineage;
 use raft_kv_core::id::Incarnation;
 use raft_kv_core::text::shell;
 use serde::{Deserialize, Serialize};

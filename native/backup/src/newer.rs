@@ -94,9 +94,9 @@ impl fmt::Display for LastWrite {
 mod tests {
     use super::*;
     use crate::Source;
+    use raft_kv_core::api::Bump;
     use raft_kv_core::api::{AuthChange, Caller, Command, Condition, Write};
     use raft_kv_core::id::{EntryId, Incarnation};
-    use raft_kv_core::store::restore::Bump;
     use raft_kv_core::time::ClusterTime;
     use raft_kv_core::wal::Snapshot;
 

@@ -4,9 +4,9 @@ use crate::content::Backup;
 use crate::format::Checksum;
 use aws_lc_rs::digest::{Context, SHA256};
 use raft_kv_core::announcement::{Intent, Succession};
+use raft_kv_core::api::Bump;
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::raft::{Configuration, Member, SnapshotMeta};
-use raft_kv_core::store::restore::Bump;
 use raft_kv_core::wal::Snapshot;
 
 /// What each member of a restored cluster starts from.

@@ -10,8 +10,7 @@ use raft_kv_backup::archive::{Archive, Event, FollowOptions, Keys, Recipient, Sa
 use raft_kv_backup::file::{PartialBackup, Verified};
 use raft_kv_backup::{BackupError, ErrorKind, Progress};
 use raft_kv_client::{CertificatePaths, Client, ClientError, ConnectOptions};
-use raft_kv_core::api::BackupRecord;
-use raft_kv_core::archive::Point;
+use raft_kv_core::api::{BackupRecord, Point};
 use raft_kv_core::error::Error;
 use raft_kv_core::text::size;
 use raft_kv_net::clock::{format_time, wall_time};

@@ -184,23 +184,43 @@ pub fn encode(frame: &Frame, encoding: Encoding) -> Message {
 pub fn decode(
     received: Option<Result<Message, tungstenite::Error>>,
 ) -> Result<Option<(Frame, Encoding)>, ConnectionError> {
+    Ok(match data(received)? {
+        Some(Message::Binary(bytes)) => {
+            let frame = Frame::decode(&bytes).map_err(|error| undecodable(&bytes, error))?;
+            Some((frame, Encoding::Binary))
+        }
+        Some(Message::Text(text)) => {
+            let frame = serde_json::from_str(&text).map_err(|error| {
+                ConnectionError::Protocol(invalid(&format!(
+                    "invalid JSON frame ({}); see docs/formats.md",
+                    json::describe(&error)
+                )))
+            })?;
+            Some((frame, Encoding::Text))
+        }
+        _ => None,
+    })
+}
+
+/// The error for a binary `message` that is not a valid frame.
+pub fn undecodable(message: &[u8], error: DecodeError) -> ConnectionError {
+    ConnectionError::Protocol(match error {
+        DecodeError::Version(want) if is_handshake(message) => {
+            Error::VersionMismatch { have: VERSION, want }
+        }
+        error => invalid(&format!("{error}; see docs/formats.md")),
+    })
+}
+
+/// The binary or text message in an item read from a socket. Returns `None` for pings and pongs.
+///
+/// # Errors
+/// The connection has ended, or the remote side has violated the WebSocket protocol.
+pub fn data(
+    received: Option<Result<Message, tungstenite::Error>>,
+) -> Result<Option<Message>, ConnectionError> {
     match received {
-        Some(Ok(Message::Binary(bytes))) => match Frame::decode(&bytes) {
-            Ok(frame) => Ok(Some((frame, Encoding::Binary))),
-            Err(DecodeError::Version(want)) if is_handshake(&bytes) => {
-                Err(ConnectionError::Protocol(Error::VersionMismatch { have: VERSION, want }))
-            }
-            Err(error) => {
-                Err(ConnectionError::Protocol(invalid(&format!("{error}; see docs/formats.md"))))
-            }
-        },
-        Some(Ok(Message::Text(text))) => match serde_json::from_str(&text) {
-            Ok(frame) => Ok(Some((frame, Encoding::Text))),
-            Err(error) => Err(ConnectionError::Protocol(invalid(&format!(
-                "invalid JSON frame ({}); see docs/formats.md",
-                json::describe(&error)
-            )))),
-        },
+        Some(Ok(message @ (Message::Binary(_) | Message::Text(_)))) => Ok(Some(message)),
         Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => Ok(None),
         Some(Ok(Message::Close(Some(close)))) => {
             Err(ConnectionError::Closed(format!("connection closed: {}", close.reason)))

@@ -58,15 +58,15 @@ mod view;
 pub use driver::Console;
 pub use embed::Node;
 pub use error::{NodeError, NodeErrorKind};
-pub use memory::{MemoryGauge, MemoryReading};
 pub use node::control::Hooks;
 pub use options::{
     Admission, BootstrapMode, HostPattern, InitialCluster, Keepalive, NodeOptions, Port, Profile,
-    Traffic, cluster_id,
+    Traffic,
 };
 pub use raft_kv_core::config::{Retention, Timing};
 pub use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
 pub use raft_kv_net::page::{Page, PageFiles};
+pub use storage::system::gauge::{MemoryGauge, MemoryReading};
 pub use storage::system::process::ProcessMemory;
 pub use transport::source::{SourceSurvey, survey_source};
 

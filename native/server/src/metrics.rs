@@ -3,13 +3,12 @@
 //! The parts of a node record here from their own threads. Whatever happens per request or per
 //! write is an atomic addition; the locks are taken a few times per second.
 
-pub(crate) mod histogram;
-pub(crate) mod node_history;
 pub(crate) mod peers;
 pub(crate) mod requests;
 
-use histogram::Histogram;
-use node_history::SharedNodeHistory;
+use crate::storage::measurements::Fsyncs;
+use crate::storage::measurements::histogram::Histogram;
+use crate::storage::measurements::node_history::SharedNodeHistory;
 use peers::Peers;
 use raft_kv_core::telemetry::bundle::NodeSettings;
 use std::sync::Arc;
@@ -44,16 +43,7 @@ pub struct Metrics {
     /// The contact with the other members.
     pub peers: Peers,
     /// Recent events and samples.
-    pub history: SharedNodeHistory,
-}
-
-/// The durations of fsyncs, by the kind of file.
-#[derive(Debug, Default)]
-pub struct Fsyncs {
-    /// Those of the log.
-    pub log: Histogram,
-    /// Those of the node's own snapshots, which are synced in chunks.
-    pub snapshot: Histogram,
+    pub history: Arc<SharedNodeHistory>,
 }
 
 impl Metrics {
@@ -72,7 +62,7 @@ impl Metrics {
             snapshots_installed: AtomicU64::new(0),
             disk_free_bytes: watch::Sender::default(),
             peers: Peers::default(),
-            history: SharedNodeHistory::default(),
+            history: Arc::default(),
         }
     }
 }

@@ -49,11 +49,11 @@ use control::{BLOCKING_TIMEOUT, Control};
 use futures_util::future::OptionFuture;
 use load_shedding::Sampler;
 use raft_kv_core::api::Caller;
-use raft_kv_core::config::{Config, Extensions, Limits, ValueLimits};
+use raft_kv_core::config::{Limits, ValueLimits};
 use raft_kv_core::id::Incarnation;
 use raft_kv_core::link;
-use raft_kv_core::raft::{Configuration, Member};
-use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::raft::{Configuration, Extensions, Member};
+use raft_kv_core::replica::{Config, Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::startup::{Answer, Decision, Refusal};
 use raft_kv_core::store::capacity::write_bytes_max;
@@ -193,7 +193,7 @@ async fn run_incarnation(
     let mut standby = Standby::new(listener, tls, control);
     if let Some(Exit::Restore(order, resolved)) = previous {
         let progress = standby.begin("restoring a backup")?;
-        if let Err(error) = upload::restore(resolved, order, &progress) {
+        if let Err(error) = upload::restore(&resolved.data_dir, resolved.id, order, &progress) {
             warn!("cannot restore the uploaded backup: {error}");
         }
     }
@@ -280,7 +280,8 @@ async fn run_incarnation(
     }
     warn_if_moved(options, replica.raft().configuration());
 
-    threads.recorder = Recorder::start(&files, metrics.clone());
+    threads.recorder =
+        Recorder::start(&files, metrics.history.clone(), metrics.disk_free_bytes.subscribe());
     threads.server = Some(Server::start(&api, listener)?);
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
     threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;

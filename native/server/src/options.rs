@@ -219,7 +219,7 @@ impl NodeOptions {
 
     /// The ID of a cluster that is bootstrapped at `addresses`.
     pub(crate) fn cluster_id(&self, addresses: &[String]) -> ClusterId {
-        cluster_id(addresses, self.cluster_token.as_ref())
+        ClusterId::with_token(addresses, self.cluster_token.as_ref())
     }
 
     /// The data directory of the node `id` if none is given, relative to the working directory.
@@ -376,11 +376,6 @@ impl NodeOptions {
             _ => address.parse::<Address>().and(self.validate_ports()),
         }
     }
-}
-
-/// The ID of a cluster that is bootstrapped at `addresses`. Each `token` gives another one.
-pub fn cluster_id(addresses: &[String], token: Option<&String>) -> ClusterId {
-    ClusterId::of(&Vec::from_iter(token.into_iter().chain(addresses)))
 }
 
 fn validate_timing(timing: &Timing) -> Result<(), String> {

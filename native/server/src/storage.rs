@@ -11,10 +11,12 @@
 //! | [`files`] | Names and durable operations; the value files and the journal |
 //! | [`transfer`] | Snapshots for followers, backups, export and import |
 //! | [`system`] | The limits on memory, and the space on the disks |
+//! | [`measurements`] | The durations of fsyncs, and the events and samples that a node keeps |
 
 pub(crate) mod clones;
 pub(crate) mod files;
 pub(crate) mod log;
+pub(crate) mod measurements;
 pub(crate) mod reports;
 pub(crate) mod standalone;
 pub(crate) mod startup;

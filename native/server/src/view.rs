@@ -4,6 +4,7 @@ mod recollection;
 
 pub(crate) use recollection::Recollection;
 
+use crate::storage::startup::recovery::{Content, Inspected};
 use raft_kv_core::announcement::{LastWrite, Standing};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, NodeId, Revision};
@@ -63,6 +64,19 @@ impl Position {
             has_leader,
             last_write,
             is_vouched_for,
+        }
+    }
+
+    /// The position of a node that has yet to start on the `inspected` directory.
+    pub(crate) fn before_start(inspected: &Inspected) -> Self {
+        let Content::Intact(recovered) = &inspected.content else {
+            return Self { has_data: !inspected.has_no_log(), ..Self::default() };
+        };
+        Self {
+            configuration: recovered.configuration().cloned().unwrap_or_default(),
+            has_formed: recovered.has_formed(),
+            has_data: !inspected.has_no_log(),
+            ..Self::default()
         }
     }
 

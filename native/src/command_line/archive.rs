@@ -5,8 +5,7 @@ use crate::error::ExitError;
 use raft_kv_backup::archive::{TimelineSummary, is_url};
 use raft_kv_backup::{Backup, BackupError, Checksum, Progress};
 use raft_kv_cli::shared::{ArchiveArgs, EXIT_IDENTITY, time_and_age};
-use raft_kv_core::api::Moment;
-use raft_kv_core::archive::Point;
+use raft_kv_core::api::{Moment, Point};
 use raft_kv_core::id::Revision;
 use raft_kv_core::text::{shell, size};
 use raft_kv_core::time::UnixTime;
@@ -71,7 +70,7 @@ pub(super) fn read(
     let restored = block_on(async || {
         arguments.open(url)?.restore(arguments.timeline.as_deref(), moment, progress).await
     })?;
-    let Point { revision, time, .. } = Point::of(&restored.snapshot);
+    let Point { revision, time, .. } = restored.snapshot.point();
     let time = restored.snapshot.store.time_of(revision).known().unwrap_or(time);
     let timeline = restored.timeline.clone();
     let mut flags = match (moment, &restored.stop) {

@@ -6,7 +6,6 @@ use raft_kv_backup::{Backup, numbered_members};
 use raft_kv_core::id::ClusterId;
 use raft_kv_core::raft::Member;
 use raft_kv_net::address::Addresses;
-use raft_kv_server::cluster_id;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -104,7 +103,7 @@ impl Target {
     /// The source's members are wanted, but it has none that fit the node's settings, or this node
     /// is not a voter.
     pub(super) fn members(&self, backup: &Backup) -> Result<(Vec<Member>, ClusterId), ExitError> {
-        let listed = cluster_id(&self.addresses, self.token.as_ref());
+        let listed = ClusterId::with_token(&self.addresses, self.token.as_ref());
         if !self.keeps_members {
             return Ok((numbered_members(&self.addresses), listed));
         }

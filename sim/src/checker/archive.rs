@@ -6,8 +6,8 @@ use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::disk::lacks_a_file;
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{Command, Moment, Read};
-use raft_kv_core::archive::{self, LogPage, Replay, Segment};
+use raft_kv_core::api::{self, Command, LogPage, Moment, Read, Segment};
+use raft_kv_core::archive::{Replay, decode_segment, encode_segment};
 use raft_kv_core::id::{Incarnation, Index, NodeId, Revision};
 use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::replica::Replica;
@@ -24,7 +24,7 @@ pub(crate) struct Archive {
     node: NodeId,
     backup: Snapshot,
     entries: Vec<Entry>,
-    end: archive::Point,
+    end: api::Point,
     /// The hashes that quorums have confirmed, by entry.
     hashes: BTreeMap<Index, u32>,
 }
@@ -35,7 +35,7 @@ impl Archive {
         let is_whole = replica.has_complete_state() && !lacks_a_file(replica.store());
         let mut backup = replica.clone_state().filter(|_| is_whole)?;
         backup.store.withhold_token_key();
-        let (node, end) = (replica.raft().id(), archive::Point::of(&backup));
+        let (node, end) = (replica.raft().id(), backup.point());
         Some(Self { node, backup, entries: Vec::new(), end, hashes: BTreeMap::new() })
     }
 
@@ -46,7 +46,8 @@ impl Archive {
 
     /// Adds that page. A simulated log never forks, so the page must continue the archive.
     pub(crate) fn extend(&mut self, page: &LogPage) -> Check {
-        let stored = page.segment.as_ref().and_then(|segment| Segment::decode(&segment.encode()));
+        let stored =
+            page.segment.as_ref().and_then(|segment| decode_segment(&encode_segment(&segment)));
         ensure(!page.contradicts(self.end) && stored == page.segment, Property::Restore, || {
             format!("an archive that ends at {:?} cannot continue with {page:?}", self.end)
         })?;
@@ -60,7 +61,7 @@ impl Archive {
 
     /// A revision in the archive, or the time of one of its commands or just before that.
     pub(crate) fn random_moment(&self, random: &mut Random) -> Moment {
-        let start = archive::Point::of(&self.backup);
+        let start = self.backup.point();
         let entry = self.entries.get(random.below(self.entries.len() as u64) as usize);
         if let Some(Entry { payload: Payload::Command(bytes), .. }) = entry
             && let Some(command) = Command::decode(bytes).filter(|_| random.chance(500_000))
@@ -79,8 +80,8 @@ impl Archive {
         sometimes: &mut Sometimes,
     ) -> Check {
         let whole = self.replay(None, sometimes)?.finish();
-        ensure(archive::Point::of(&whole) == self.end, Property::Restore, || {
-            format!("an archive leads to {:?}, not {:?}", archive::Point::of(&whole), self.end)
+        ensure(whole.point() == self.end, Property::Restore, || {
+            format!("an archive leads to {:?}, not {:?}", whole.point(), self.end)
         })?;
         reference.check_answers(self.node, self.end.index, &whole.store)?;
         check_new_cluster(&whole.store)?;

@@ -13,12 +13,12 @@ use crate::sometimes::Point;
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, NodeId, Process, StartId, Ticket};
-use raft_kv_core::link::{ConnectionId, Failure, Links, Output};
+use raft_kv_core::link::{self, ConnectionId, Failure, Links, Output, Part, PeerFrame, Prefix};
 use raft_kv_core::raft::Event as RaftEvent;
 use raft_kv_core::replica::{Envelope, Input, PeerBody};
 use raft_kv_core::request::Request;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wire::{self, Frame, Part, PeerId, Prefix};
+use raft_kv_core::wire::{Frame, PeerId};
 use std::time::Duration;
 
 /// The fraction of the losses that break their connection.
@@ -194,8 +194,12 @@ impl Sim {
         // The non-member has no socket, so it visits a copy of the links.
         let mut links = links.clone();
         let connection = links.accept(now, non_member).expect("a non-member may be a new leader");
-        links.receive(now, connection, Frame::Peer(wire::Packet { parts, ..Default::default() }));
-        links.receive(now, connection, Frame::Goodbye(Error::OlderCopy { node: id }));
+        links.receive(
+            now,
+            connection,
+            PeerFrame::Packet(link::Packet { parts, ..Default::default() }),
+        );
+        links.receive(now, connection, Frame::Goodbye(Error::OlderCopy { node: id }).into());
         let is_joining = replica.raft().configuration().members.is_empty();
         for output in links.take_outputs() {
             ensure(output != Output::StaleDirectory || is_joining, Property::NoLoss, || {
@@ -248,7 +252,7 @@ impl Sim {
 
     fn close_socket(&mut self, socket: SocketId, goodbye: Option<Error>) {
         if let Some(error) = goodbye {
-            self.transmit(socket.other(), Frame::Goodbye(error));
+            self.transmit(socket.other(), Frame::Goodbye(error).into());
         }
         self.connections.sockets.remove(&socket);
         // An end whose hello was lost has no timer in the core, so it must learn of this.
@@ -276,7 +280,7 @@ impl Sim {
     }
 
     /// Sends a frame to the socket `to`.
-    fn transmit(&mut self, to: SocketId, mut frame: Frame) {
+    fn transmit(&mut self, to: SocketId, mut frame: PeerFrame) {
         let sender = self.connections.sockets.get(&to).map(|socket| socket.remote.0);
         let rate = sender.and_then(|sender| self.connections.bandwidth_from(sender));
         let socket = self.connections.sockets.get_mut(&to);
@@ -294,7 +298,7 @@ impl Sim {
             let delay = random.duration(Duration::ZERO, heartbeat * 2);
             if random.chance(BREAK_PPM) {
                 let told = random.pick(&[0, 1, 1, 2, 2, 2]);
-                if told < 2 || !matches!(frame, Frame::Peer(_)) {
+                if told < 2 || !matches!(frame, PeerFrame::Packet(_)) {
                     return self.break_connection(to, told, delay);
                 }
                 // A driver resets the connection if it cannot decode a frame.
@@ -302,7 +306,7 @@ impl Sim {
                 let bit = random.below(8 * bytes.len() as u64) as usize;
                 bytes[bit / 8] ^= 1 << (bit % 8);
                 self.coverage.sometimes.hit(Point::PacketCorrupt);
-                match Frame::decode(&bytes) {
+                match PeerFrame::decode(&bytes) {
                     Ok(corrupt) => frame = corrupt,
                     Err(_) => return self.break_connection(to, told, delay),
                 }
@@ -312,7 +316,7 @@ impl Sim {
         self.enqueue(to, at, Ok(frame));
     }
 
-    fn enqueue(&mut self, to: SocketId, at: Instant, item: Result<Frame, Failure>) {
+    fn enqueue(&mut self, to: SocketId, at: Instant, item: Result<PeerFrame, Failure>) {
         let Some(socket) = self.connections.sockets.get_mut(&to) else { return };
         if socket.incoming.is_empty() {
             self.queue.at(at, Event::Readable(to));
@@ -338,7 +342,7 @@ impl Sim {
         let links = node.links.as_mut().expect("a crash closes the node's sockets");
         match (socket.connection, item) {
             (Some(connection), Ok(frame)) => {
-                if let Frame::Peer(packet) = &frame {
+                if let PeerFrame::Packet(packet) = &frame {
                     let has = |test: fn(&Part) -> bool| packet.parts.iter().any(test);
                     let is_mixed = has(|it| matches!(it, Part::Piece { remaining_bytes: 1.., .. }))
                         && has(|it| matches!(it, Part::Message(_)));
@@ -352,7 +356,7 @@ impl Sim {
                         has(|it| matches!(it, Part::Message(PeerBody::Withdraw { .. })));
                     sometimes.hit_if(withdraws, Point::ForwardWithdrawn);
                 }
-                let is_offer = matches!(&frame, Frame::Peer(packet) if packet.position == 0);
+                let is_offer = matches!(&frame, PeerFrame::Packet(packet) if packet.position == 0);
                 let linked = |links: &Links| {
                     links.process_of(peer).filter(|_| links.is_linked(peer)).map(PeerId::process)
                 };
@@ -367,8 +371,11 @@ impl Sim {
                 }
             }
             (Some(connection), Err(failure)) => links.closed(now, connection, failure),
-            (None, Ok(Frame::Hello(hello))) => {
-                match links.check_hello(hello).and_then(|process| links.accept(now, process)) {
+            (None, Ok(PeerFrame::Common(ref frame))) if let Frame::Hello(hello) = &**frame => {
+                match links
+                    .check_hello(hello.clone())
+                    .and_then(|process| links.accept(now, process))
+                {
                     Ok(connection) => socket.connection = Some(connection),
                     Err(error) => {
                         check_goodbye(node.id, Some(&error))?;

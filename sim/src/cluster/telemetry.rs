@@ -1,9 +1,10 @@
 //! Records the status reports of simulated nodes, in the format that real nodes send to observers.
 
 use crate::cluster::Sim;
+use raft_kv_core::collector::Collector;
 use raft_kv_core::order::Order as _;
 use raft_kv_core::replica::Effects;
-use raft_kv_core::telemetry::{Collector, StatusReport};
+use raft_kv_core::telemetry::StatusReport;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

@@ -4,9 +4,8 @@ use crate::faults::{MessageAction, RATE_PPM_MAX};
 use crate::trace::TraceEvent;
 use crate::{Command, Endpoint, Flight, Options, Packet, Property, Sim};
 use raft_kv_core::api::Condition;
-use raft_kv_core::config::Extensions;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{Goal, RoleName};
+use raft_kv_core::raft::{Extensions, Goal, RoleName};
 use std::time::Duration;
 
 fn id(node: u64) -> NodeId {

@@ -3,16 +3,14 @@
 use crate::disk::{Append, Disk};
 use crate::sometimes::Sometimes;
 use raft_kv_core::announcement::{Intent, Standing, Succession};
-use raft_kv_core::api::CLUSTER_VERSION_MAX;
+use raft_kv_core::api::{Bump, CLUSTER_VERSION_MAX};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Config;
 use raft_kv_core::fencing::Fence;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, NodeId};
 use raft_kv_core::raft::{Configuration, HardState, Member, SnapshotMeta};
 use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
-use raft_kv_core::replica::{Effects, Fetch, Fetched, Input, Recall, Replica};
+use raft_kv_core::replica::{Config, Effects, Fetch, Fetched, Input, Recall, Replica};
 use raft_kv_core::startup::{self, Content, Decision, Flags, Halt};
-use raft_kv_core::store::restore::Bump;
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_core::wal::{DiskWrite, Owner, Snapshot, snapshot};
 use std::collections::BTreeMap;

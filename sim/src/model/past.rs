@@ -2,10 +2,9 @@
 
 use crate::model::{Model, State, contains, keys, size};
 use raft_kv_core::api::{
-    AuthChange, Caller, ChangePage, ChangeQuery, Command, Item, KeyHistory, Moment, PrefixUsage,
-    Range, RangeResult, Read, StampedChange, UNDO_VERSION, Usage, Write,
+    AuthChange, Caller, ChangePage, ChangeQuery, Command, Item, KeyHistory, LogPage, Moment, Point,
+    PrefixUsage, Range, RangeResult, Read, StampedChange, UNDO_VERSION, Usage, Write,
 };
-use raft_kv_core::archive::{LogPage, Point};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, Revision};

@@ -6,11 +6,11 @@ use crate::sometimes::Point;
 use raft_kv_core::api::{Author, KeyRange, UNDO_VERSION};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::Call;
-use raft_kv_core::client::plan::{
-    BatchId, Checkpoint, Filter, Goal, Instruction, Journal, Planner, Selection, Step, Writer,
-};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
+use raft_kv_core::plan::{
+    BatchId, Checkpoint, Filter, Goal, Instruction, Journal, Planner, Selection, Step, Writer,
+};
 use raft_kv_core::request::{Request, Response, TxnLimits};
 use raft_kv_core::time::Instant;
 use std::time::Duration;

@@ -7,11 +7,10 @@ pub mod sweep;
 
 use raft_kv_core::api::Caller;
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Config;
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket, WriteSeq};
 use raft_kv_core::raft::{Durable, Entry, Member};
 use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
-use raft_kv_core::replica::{Envelope, Fetch, Fetched, Input, Replica};
+use raft_kv_core::replica::{Config, Envelope, Fetch, Fetched, Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{DiskWrite, LogRange, Snapshot, snapshot};

@@ -1,11 +1,11 @@
 use super::*;
 use crate::api::{CLUSTER_VERSION_MAX, Caller, Command, Condition, Read, Write};
-use crate::config::{Config, Limits, Timing};
+use crate::config::{Limits, Timing};
 use crate::error::Error;
 use crate::id::Ticket;
 use crate::raft::{Durable, Member};
 use crate::replica::storage::{CloneHolder, StorageInput};
-use crate::replica::{Effects, Envelope, Fetch, Fetched, Input, PeerBody, Recall, Replica};
+use crate::replica::{Config, Effects, Envelope, Fetch, Fetched, Input, PeerBody, Recall, Replica};
 use crate::request::{Consistency, Request, Response};
 use crate::wal::snapshot;
 use StateCheckResult::{Diverged, NoMajority, Unverified, Verified};

@@ -1,7 +1,7 @@
 //! The messages with which a node asks another for the values that it has lost.
 
+use crate::bounded;
 use crate::bytes::Bytes;
-use crate::collections::bounded;
 use crate::id::Index;
 use crate::store::Store;
 use crate::store::references::ValueName;

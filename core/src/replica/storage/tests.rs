@@ -10,6 +10,7 @@ use crate::id::{Index, NodeId, Term, Ticket};
 use crate::raft::{Entry, Payload};
 use crate::replica::tests::{call, elected, restored, set};
 use crate::request::Waits;
+use crate::space::free_bytes_needed;
 use crate::store::references::ValueName;
 use crate::store::version::Position;
 use crate::time::ClusterTime;

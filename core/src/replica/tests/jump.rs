@@ -2,8 +2,8 @@
 
 use super::fixture::{Fixture, get, value};
 use super::*;
+use crate::api::Bump;
 use crate::request::Consistency;
-use crate::store::restore::Bump;
 use crate::wal::snapshot::{Decoder, Encoder};
 
 /// A time in 2027.

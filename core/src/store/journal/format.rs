@@ -4,9 +4,10 @@
 //! *rows* of the [tables](super::tables), and the *deaths* of large values. A search of the undo
 //! history reads only the first, and the rewrite of a value file only the last.
 
-use crate::api::{Author, KeyRef, Stamp};
+use crate::api::{Author, Stamp};
 use crate::binary;
 use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace};
+use crate::collections::key::KeyRef;
 use crate::files::File;
 use crate::id::Revision;
 use crate::store::version::{Position, Version, VersionData};

@@ -5,8 +5,9 @@
 //! The clone shares whatever has not changed, so it costs a command nothing, and comparing it skips
 //! the idle rows.
 
-use crate::api::{Key, Name};
+use crate::api::Name;
 use crate::collections::cow_map::CowMap;
+use crate::collections::key::Key;
 use crate::id::{ClaimId, ClientId, LeaseId};
 use crate::store::Store;
 use crate::store::auth::Auth;

@@ -5,8 +5,8 @@
 //! capacity. Copies of the survivors fill the holes of some pages, and leave the others empty.
 //! Redis calls this active defragmentation. It does not change the logical state.
 
-use crate::api::{Key, KeyRef};
 use crate::bytes::Bytes;
+use crate::collections::key::{Key, KeyRef};
 use crate::store::budget::BYTES_PER_UNIT;
 use crate::store::claims::Claims;
 use crate::store::lease::Leases;

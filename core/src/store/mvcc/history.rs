@@ -3,8 +3,8 @@
 //! Changes are appended at one end and freed at the other, so they lie in plain arrays, the
 //! *chunks*. Only a full chunk enters a map, which lets clones share it.
 
-use crate::api::KeyRef;
 use crate::collections::cow_map::{CowMap, NODE_CAPACITY, Summary};
+use crate::collections::key::KeyRef;
 use crate::collections::packed_keys::PackedKeys;
 use crate::store::version::{Change, Position, SharedVersion, Totals, Version, VersionData};
 use crate::time::ClusterTime;

@@ -1,6 +1,6 @@
 //! Estimates the freed memory that only allocations of the same sizes can reuse.
 
-use crate::api::Key;
+use crate::collections::key::Key;
 use crate::store::version::{Change, Version};
 
 /// The progress of the defragmentation.

@@ -3,8 +3,9 @@
 //! The index keeps only the first bytes of a long bound, so each of its comparisons takes at most
 //! one unit of work. For a long key it can therefore find too much, and [`check_work`] says when.
 
-use crate::api::{End, Key, KeyRange};
+use crate::api::{End, KeyRange};
 use crate::bytes::Bytes;
+use crate::collections::key::Key;
 use crate::store::budget::BYTES_PER_UNIT;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,8 +3,7 @@
 use crate::archive::bucket::Listed;
 use crate::archive::name::{self, Kind, TimelineId};
 use crate::error::{BackupError, ErrorKind};
-use raft_kv_core::api::Moment;
-use raft_kv_core::archive::Point;
+use raft_kv_core::api::{Moment, Point};
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::format_time;

@@ -6,8 +6,7 @@ use crate::archive::listing::Scope;
 use crate::archive::replay::{Cursor, Failure};
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
-use raft_kv_core::api::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_kv_core::archive::{Lineage, Point};
+use raft_kv_core::api::{ChangePage, ChangeQuery, Lineage, Moment, Point, StampedChange};
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::Revision;
 

@@ -19,7 +19,8 @@ use backlog::{Backlog, Upload};
 use merger::Run;
 use object_store::PutPayload;
 use raft_kv_client::{Client, ClientError, Error};
-use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
+use raft_kv_core::api::{Lineage, LogPage, Point, Segment};
+use raft_kv_core::archive::encode_segment;
 use raft_kv_core::id::{Incarnation, Index};
 use raft_kv_core::request::{Request, Status};
 use raft_kv_core::time::UnixTime;
@@ -508,7 +509,8 @@ impl<'a> Follower<'a> {
     /// Stores a segment, and returns its name and its stored size.
     async fn put_segment(&self, segment: &Segment) -> Result<(String, u64), Interruption> {
         let kind = Kind::Segment { after: segment.after(), end: segment.end };
-        let (name, bytes) = self.archive.seal(self.timeline.stem(kind), segment.encode()).await;
+        let (name, bytes) =
+            self.archive.seal(self.timeline.stem(kind), encode_segment(&segment)).await;
         let length = bytes.len() as u64;
         self.put(&name, bytes.into()).await?;
         Ok((name, length))

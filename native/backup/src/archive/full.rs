@@ -11,7 +11,8 @@ use crate::scratch::Scratch;
 use futures_util::StreamExt as _;
 use object_store::PutPayload;
 use raft_kv_client::{BackupChunk, Client};
-use raft_kv_core::archive::{BackupHeader, Lineage, Point};
+use raft_kv_core::api::{Lineage, Point};
+use raft_kv_core::archive::BackupHeader;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_kv_net::clock::wall_time;
@@ -190,7 +191,7 @@ impl Archive {
             progress.bytes("Loading the full backup", done, full.bytes());
         }
         let (header, snapshot) = loader.finish().map_err(|_| unsupported())?;
-        if Point::of(&snapshot) != full.point {
+        if snapshot.point() != full.point {
             return Err(Failure::of(&full.parts[&1], "has another state than its name says"));
         }
         Ok((header, snapshot))

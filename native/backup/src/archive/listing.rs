@@ -8,8 +8,7 @@ use crate::archive::catalog::{Catalog, Timeline, TimelineSummary, is_after};
 use crate::archive::name::TimelineId;
 use crate::archive::replay::Failure;
 use crate::error::{BackupError, ErrorKind};
-use raft_kv_core::api::Moment;
-use raft_kv_core::archive::Point;
+use raft_kv_core::api::{Moment, Point};
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::text::shell;
 

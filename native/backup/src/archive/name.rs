@@ -1,6 +1,6 @@
 //! The names of objects, which say all that is needed to plan a restore.
 
-use raft_kv_core::archive::Point;
+use raft_kv_core::api::Point;
 use raft_kv_core::id::{Incarnation, Index, Revision};
 use raft_kv_core::time::UnixTime;
 use std::fmt;

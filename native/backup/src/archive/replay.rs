@@ -1,12 +1,11 @@
 //! Rebuilds the state of a moment from a full backup and the segments after it.
 
-use crate::archive::Archive;
 use crate::archive::bucket::Listed;
 use crate::archive::catalog::{Chain, StoredSegment, Timeline, describe, is_after, nearest};
 use crate::archive::envelope::Unreadable;
 use crate::archive::full::spill_error;
 use crate::archive::listing::Scope;
-use crate::archive::name;
+use crate::archive::{Archive, name};
 use crate::content::Backup;
 use crate::error::{BackupError, ErrorKind};
 use crate::format::Checksum;
@@ -14,14 +13,13 @@ use crate::progress::Progress;
 use crate::scratch::Scratch;
 use aws_lc_rs::digest::{SHA256, digest};
 use futures_util::{Stream, StreamExt as _, stream};
-use raft_kv_core::api::Moment;
-use raft_kv_core::archive::{BackupHeader, Point, Replay, Segment, Stop};
+use raft_kv_core::api::{Moment, Point};
+use raft_kv_core::archive::{BackupHeader, Replay, Stop, decode_segment};
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::Entry;
 use raft_kv_core::store::Store;
 use raft_kv_core::time::UnixTime;
-use raft_kv_core::wal::ReplayError;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_core::wal::{ReplayError, Snapshot};
 use raft_kv_net::clock::{format_time, wall_time};
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -136,7 +134,7 @@ fn not_restorable(timeline: &Timeline, until: Option<Moment>) -> BackupError {
 impl Restored {
     /// Identifies the state, as a checksum does a file.
     pub fn checksum(&self) -> Checksum {
-        let Point { index, revision, .. } = Point::of(&self.snapshot);
+        let Point { index, revision, .. } = self.snapshot.point();
         let digest = digest(&SHA256, format!("{} {index} {revision}", self.timeline).as_bytes());
         Checksum(digest.as_ref().try_into().expect("32 bytes"))
     }
@@ -149,7 +147,7 @@ impl Restored {
 
     /// The state as a backup, unless this version cannot start a cluster from it.
     pub fn into_backup(self) -> Option<Backup> {
-        let Point { index, revision, time, .. } = Point::of(&self.snapshot);
+        let Point { index, revision, time, .. } = self.snapshot.point();
         Some(Backup {
             committed_index: index,
             committed_revision: revision,
@@ -357,7 +355,7 @@ impl Cursor {
         let Some(StoredSegment { after, end, object }) = segments.front() else { return Ok(false) };
         let unsupported = || BackupError::unsupported(&object.name);
         if let Some(content) = content {
-            let segment = Segment::decode(&content).ok_or_else(unsupported)?;
+            let segment = decode_segment(&content).ok_or_else(unsupported)?;
             if (segment.after(), segment.end) != (*after, *end) {
                 return Err(Failure::of(object, "has other entries than its name says"));
             }
@@ -371,7 +369,7 @@ impl Cursor {
             })?;
         }
         if entries.is_empty() && replay.stop().is_none() {
-            if Point::of(replay.state()) != *end {
+            if replay.state().point() != *end {
                 return Err(Failure::of(object, "does not lead to the state that the cluster had"));
             }
             replay.defragment();

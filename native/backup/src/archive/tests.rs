@@ -1,15 +1,17 @@
 //! Archives in a directory, written from a log without a cluster.
 
-use crate::archive::Gap;
 use crate::archive::catalog::Timeline;
 use crate::archive::listing::Scope;
 use crate::archive::name::{Kind, TimelineId, parse};
-use crate::archive::{Archive, Keys};
+use crate::archive::{Archive, Gap, Keys};
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
 use age::secrecy::ExposeSecret as _;
-use raft_kv_core::api::{ChangeQuery, Command, Condition, KeyRange, Moment, Write};
-use raft_kv_core::archive::{BackupHeader, Lineage, Point, Segment};
+use raft_kv_core::api::{
+    ChangeQuery, Command, Condition, KeyRange, Lineage, Moment, Point, Segment, Write,
+};
+use raft_kv_core::archive::BackupHeader;
+use raft_kv_core::archive::encode_segment;
 use raft_kv_core::id::{Incarnation, Index, Revision, Term};
 use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::time::{ClusterTime, UnixTime};
@@ -73,7 +75,7 @@ impl Fixture {
     }
 
     fn point(&self, index: u64) -> Point {
-        Point::of(&self.states[index as usize])
+        self.states[index as usize].point()
     }
 
     async fn add(&self, kind: Kind, content: Option<&[u8]>) {
@@ -98,7 +100,7 @@ impl Fixture {
         for &[after, last] in bounds.array_windows() {
             let (entries, end) =
                 (self.entries[after as usize..last as usize].to_vec(), self.point(last));
-            let content = Segment { entries, end }.encode();
+            let content = encode_segment(&Segment { entries, end });
             self.add(Kind::Segment { after: Index(after), end }, Some(&content)).await;
         }
     }

@@ -197,9 +197,8 @@ mod tests {
     fn corruption_is_detected_and_not_taken_for_another_version() {
         let bytes = encode(backup(1));
         let is_corrupt = |bytes: &[u8]| {
-            read(bytes).is_err_and(|error| {
-                !matches!(error, FormatError::Unsupported | FormatError::Io(_))
-            })
+            read(bytes)
+                .is_err_and(|error| !matches!(error, FormatError::Unsupported | FormatError::Io(_)))
         };
         assert!(is_corrupt(&[&bytes[..], &[0]].concat()));
         for at in 0..bytes.len() {

@@ -10,7 +10,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use raft_kv_backup::Progress;
 use raft_kv_client::{ClientError, Error, Request};
-use raft_kv_core::client::plan::{BatchId, Instruction, Journal, Writer};
+use raft_kv_core::plan::{BatchId, Instruction, Journal, Writer};
 use raft_kv_core::request::Response;
 use raft_kv_display::outcome::{Verifier, made_at};
 use serde_json::json;

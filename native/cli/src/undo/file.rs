@@ -7,9 +7,9 @@
 use crate::error::CliError;
 use crate::output::warn;
 use crate::shared::EXIT_OTHER;
-use raft_kv_core::client::plan::{Action, Checkpoint, Header, Journal, Preview, Step, Writer};
 use raft_kv_core::config::REQUEST_BYTES_CEILING;
 use raft_kv_core::id::Incarnation;
+use raft_kv_core::plan::{Action, Checkpoint, Header, Journal, Preview, Step, Writer};
 use raft_kv_core::request::{Status, TxnLimits};
 use raft_kv_core::text::shell;
 use raft_kv_display::kubernetes::Placement;

@@ -10,8 +10,7 @@ use crate::storage::files::data::corruption_in;
 use axum::body::Bytes;
 use futures_util::SinkExt;
 use raft_kv_backup::{Chunk, Format};
-use raft_kv_core::api::{Caller, KeyRange, Range, Read};
-use raft_kv_core::archive::{Lineage, Point};
+use raft_kv_core::api::{Caller, KeyRange, Lineage, Point, Range, Read};
 use raft_kv_core::error::Error;
 use raft_kv_core::replica::Availability;
 use raft_kv_core::request::{Consistency, Request};
@@ -100,8 +99,8 @@ impl BackupStream {
                 || store.disk_limit().is_some_and(|it| store.footprint().total_bytes() > it / 2);
         let permits = if is_large { BACKUPS_MAX as u32 } else { 1 };
         let permit = api.backups.0.clone().try_acquire_many_owned(permits).map_err(|_| BUSY)?;
-        let point @ Point { revision, .. } = Point::of(snapshot);
-        let lineage = Lineage::of(&snapshot.meta.configuration, &snapshot.store);
+        let point @ Point { revision, .. } = snapshot.point();
+        let lineage = snapshot.store.lineage(&snapshot.meta.configuration);
         info!(%revision, "sending a backup to {caller}");
         if !is_current {
             warn!(

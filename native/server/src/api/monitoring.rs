@@ -11,9 +11,9 @@ use crate::inbox::CallContext;
 use crate::memory::Memory;
 use crate::memory::steps::Step;
 use crate::metrics::Metrics;
-use crate::metrics::histogram::Histogram;
 use crate::metrics::requests::{Outcome, Requests};
 use crate::settings::Tls;
+use crate::storage::measurements::histogram::Histogram;
 use crate::storage::system::process;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
@@ -22,12 +22,10 @@ use prometheus_client::encoding::{
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use raft_kv_core::api::{Backups, Caller};
-use raft_kv_core::error::Error;
-use raft_kv_core::error::Limit;
+use raft_kv_core::error::{Error, Limit};
 use raft_kv_core::fair::Purpose;
 use raft_kv_core::raft::{NotReady, RoleName};
-use raft_kv_core::request::{Reply, Request, Status};
-use raft_kv_core::request::{Stall, Wait};
+use raft_kv_core::request::{Reply, Request, Stall, Status, Wait};
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics};
 use raft_kv_core::telemetry::node_history::{Alarm, Cursor};
 use raft_kv_core::time::UnixTime;

@@ -123,8 +123,7 @@ pub(crate) async fn serve_client(
 
 async fn handshake(api: &Api, socket: &mut Socket) -> Result<(Welcome, Encoding), ConnectionError> {
     let (hello, encoding) = receive_hello(socket).await?;
-    let version =
-        api.transport.check_client(&hello).map_err(ConnectionError::Protocol)?;
+    let version = api.transport.check_client(&hello).map_err(ConnectionError::Protocol)?;
     if hello.peer.is_some() {
         let reason = format!("this endpoint is for clients; peers connect to {PEER_PATH}");
         return Err(ConnectionError::Protocol(Error::Denied { reason }));
@@ -477,7 +476,7 @@ impl<'a> Connection<'a> {
             _ => (false, 0),
         };
         let memory = REQUEST_BYTES + 2 * bytes + elements * ELEMENT_BYTES;
-        let charge = match (request.purpose(), memory < 2 * REQUEST_BYTES) {
+        let charge = match (Purpose::of(&request), memory < 2 * REQUEST_BYTES) {
             // A connection always has room for one renewal, delete or request for the status.
             (Purpose::Control, true) if self.in_flight.is_empty() => {
                 self.account.force_charge(Purpose::Control, memory)

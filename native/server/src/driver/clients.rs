@@ -231,6 +231,6 @@ pub(super) fn is_new_work(request: &Request, responder: &Responder) -> bool {
         } => {
             matches!(charge.purpose(), Purpose::Read | Purpose::Write)
         }
-        _ => request.purpose() == Purpose::Write && charge.purpose() == Purpose::Write,
+        _ => Purpose::of(request) == Purpose::Write && charge.purpose() == Purpose::Write,
     }
 }

@@ -1,8 +1,8 @@
 //! Derives the node's [metrics](crate::metrics) and history from what the driver sees.
 
 use crate::metrics::Metrics;
-use crate::metrics::histogram::Counts;
 use crate::metrics::requests::Outcome;
+use crate::storage::measurements::histogram::Counts;
 use crate::throttle::Throttle;
 use raft_kv_core::api::Read;
 use raft_kv_core::error::Error;

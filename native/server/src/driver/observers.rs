@@ -2,8 +2,9 @@
 //!
 //! The driver never waits for an observer. A slow one misses reports and is told how many.
 
+use raft_kv_core::collector::Collector;
 use raft_kv_core::replica::Effects;
-use raft_kv_core::telemetry::{Collector, StatusReport};
+use raft_kv_core::telemetry::StatusReport;
 use raft_kv_core::time::Instant;
 use std::future::pending;
 use std::sync::Arc;

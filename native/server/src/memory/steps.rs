@@ -1,6 +1,6 @@
 //! The steps in which a node sheds load, like the actions of Envoy's overload manager.
 
-use super::MemoryReading;
+use crate::storage::system::gauge::MemoryReading;
 use std::time::{Duration, Instant};
 
 /// A step ends once it has not been needed for this long.
@@ -42,6 +42,10 @@ impl Step {
             Self::CloseLargest => "closes the connections of the largest consumers",
         }
     }
+
+    pub(crate) fn is_due(self, reading: MemoryReading) -> bool {
+        reading.held_bytes >= self.threshold(reading.limit_bytes)
+    }
 }
 
 /// Decides from a series of readings which steps are in effect.
@@ -56,7 +60,7 @@ pub(crate) struct Steps {
 impl Steps {
     /// Returns the highest step that `reading` calls for.
     pub(crate) fn on_reading(&mut self, now: Instant, reading: MemoryReading) -> Option<Step> {
-        let mut needed = Step::ALL.into_iter().rfind(|step| reading.calls_for(*step));
+        let mut needed = Step::ALL.into_iter().rfind(|step| step.is_due(reading));
         self.short_since =
             self.short_since.or(Some(now)).filter(|_| needed >= Some(Step::RefuseWork));
         if self.short_since.is_some_and(|since| now - since >= REFUSAL_TIMEOUT) {

@@ -1,6 +1,6 @@
 //! Whether the other members respond, and how quickly.
 
-use crate::metrics::histogram::Histogram;
+use crate::storage::measurements::histogram::Histogram;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::link::Failure;

@@ -3,7 +3,7 @@
 //! Each API registers its methods at startup and keeps their [`Series`]. A request therefore needs
 //! no lookup by label, and a client cannot create labels.
 
-use crate::metrics::histogram::Histogram;
+use crate::storage::measurements::histogram::Histogram;
 use hyper::{HeaderMap, StatusCode};
 use raft_kv_core::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -24,6 +24,7 @@ use crate::storage::startup::markers::Marker;
 use crate::storage::startup::recovery::{self, Content, Inspected, Opened};
 use crate::storage::startup::{etcd_directory, halt, permission, quarantine, succession, wal_dir};
 use crate::storage::transfer::replace;
+use crate::view::Position;
 use raft_kv_core::error::Error;
 use raft_kv_core::fencing::Fence;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
@@ -155,7 +156,15 @@ async fn rewrite(
     let initial = if let BootstrapMode::ByAddress(it) = &options.mode { Some(it) } else { None };
     if let Some(initial) = initial.filter(|_| etcd_directory::needs_conversion(&options.data_dir)) {
         let progress = standby.begin("converting the data of etcd")?;
-        etcd_directory::convert(options, initial, &progress)?;
+        let conversion = etcd_directory::Conversion {
+            data_dir: &options.data_dir,
+            wal_dir: options.wal_dir.as_deref(),
+            address: &options.address,
+            cluster_token: options.cluster_token.as_ref(),
+            initial_members: initial.addresses.len(),
+            is_forced: initial.is_forced,
+        };
+        etcd_directory::convert(conversion, &progress)?;
     }
     options.wal_dir.iter().try_for_each(|dir| wal_dir::follow(&options.data_dir, dir))?;
     if let Some(initial) = initial.filter(|_| may_force) {
@@ -215,7 +224,7 @@ impl<'a> Start<'a> {
             cluster,
             content: match corruption {
                 Some(_) => startup::Content::Corrupt { has_peers },
-                None => startup::Content::of(inspected.position().standing()),
+                None => startup::Content::of(Position::before_start(&inspected).standing()),
             },
             // Release 0.4 recorded no place, and gave this origin to every empty initial member.
             is_initial_member: identity.origin != Origin::Joined
@@ -241,7 +250,7 @@ impl<'a> Start<'a> {
 
     async fn ask(&self, tls: &Tls, known: &KnownCluster) -> Vec<Answer> {
         let fence = Fence::new(self.flags.clone(), self.directory.clone());
-        let own = fence.announcement(self.inspected.position().standing());
+        let own = fence.announcement(Position::before_start(&self.inspected).standing());
         inquiry::ask(self.options, tls, (&self.identity, self.id()), &own, known).await
     }
 

@@ -2,7 +2,7 @@
 
 use crate::driver::Console;
 use crate::fatal::Fatal;
-use crate::memory::MemoryGauge;
+use crate::storage::system::gauge::MemoryGauge;
 use raft_kv_net::page::Page;
 use std::sync::Arc;
 use std::time::Duration;

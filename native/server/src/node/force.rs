@@ -21,10 +21,10 @@ use futures_util::future::join_all;
 use raft_kv_backup::{Checksum, numbered_members};
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::announcement::Intent;
+use raft_kv_core::api::Bump;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::Configuration;
-use raft_kv_core::replica::storage::LOG_BYTES;
-use raft_kv_core::store::restore::Bump;
+use raft_kv_core::space::LOG_BYTES;
 use std::path::PathBuf;
 use tracing::warn;
 

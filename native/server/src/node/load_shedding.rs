@@ -3,7 +3,7 @@
 
 use crate::api::Api;
 use crate::memory::steps::{Step, Steps};
-use crate::memory::{MemoryGauge, MemoryReading};
+use crate::storage::system::gauge::{MemoryGauge, MemoryReading};
 use crate::throttle::Throttle;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -76,7 +76,7 @@ impl LoadShedder {
         let Api { memory, budget, limits, .. } = &*self.api.clone();
         memory.compare(|| budget.charged() + limits.memory_bytes());
         let mut reading = memory.read();
-        if let Some(first) = reading.filter(|it| it.calls_for(Step::Release)) {
+        if let Some(first) = reading.filter(|it| Step::Release.is_due(*it)) {
             self.gauge.release(true);
             // Only what is left after that justifies the other steps.
             let least = Step::Release.threshold(first.limit_bytes);

@@ -20,10 +20,11 @@ use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::wire::{Frame, Hello, PeerId};
 use raft_kv_net::address::Address;
 use raft_kv_net::tls::{RemoteCertificate, TrustWatch};
-use raft_kv_net::websocket::{self, Encoding, Socket};
+use raft_kv_net::websocket::{self, Socket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio_tungstenite::tungstenite::Message;
 
 /// How long other members have to report their configuration. The peer is waiting meanwhile.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -141,11 +142,11 @@ pub(super) async fn check_dialed(
     let closed = || Failure::Network("connection closed".to_owned());
     let hello =
         transport.update_links(|links, now| links.next_frame(now, id)).ok_or_else(closed)?;
-    socket.send(websocket::encode(&hello, Encoding::Binary)).await.map_err(|_| closed())?;
+    socket.send(Message::Binary(hello.encode().into())).await.map_err(|_| closed())?;
     let response = websocket::receive_hello_response(socket).await.map_err(|_| closed())?;
     match response {
         Frame::Hello(Hello { peer: Some(ref peer), .. }) if transport.proofs.contains(peer) => {
-            transport.update_links(|links, now| links.receive(now, id, response));
+            transport.update_links(|links, now| links.receive(now, id, response.into()));
             Ok(())
         }
         Frame::Goodbye(error) => Err(Failure::Rejected(error)),

@@ -16,10 +16,10 @@ use crate::view::ReplicaView;
 use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::link::{self, ConnectionId, Failure, Links, Output};
+use raft_kv_core::link::{self, ConnectionId, Failure, Links, Output, PACKET_BYTES_MAX, PeerFrame};
 use raft_kv_core::replica::Input;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wire::{Frame, PACKET_BYTES_MAX, PeerId};
+use raft_kv_core::wire::PeerId;
 use raft_kv_net::clock::Clock;
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket, invalid};
 use std::collections::BTreeMap;
@@ -328,14 +328,11 @@ fn poll_receive(
     context: &mut Context<'_>,
 ) -> Poll<Result<usize, ConnectionError>> {
     let received = ready!(socket.poll_next_unpin(context));
-    if let Some(Ok(Message::Text(_))) = received {
-        return Poll::Ready(Err(json_error()));
-    }
-    let bytes = received.iter().flatten().map(Message::len).sum();
-    if let Some((frame, _)) = websocket::decode(received)? {
-        transport.update_links(|links, now| links.receive(now, id, frame));
-    }
-    Poll::Ready(Ok(bytes))
+    let Some(message) = websocket::data(received)? else { return Poll::Ready(Ok(0)) };
+    let Message::Binary(bytes) = message else { return Poll::Ready(Err(json_error())) };
+    let frame = PeerFrame::decode(&bytes).map_err(|error| websocket::undecodable(&bytes, error))?;
+    transport.update_links(|links, now| links.receive(now, id, frame));
+    Poll::Ready(Ok(bytes.len()))
 }
 
 pub(super) fn json_error() -> ConnectionError {
@@ -345,7 +342,7 @@ pub(super) fn json_error() -> ConnectionError {
 /// Leaves headroom, so that the frame has about the same page offset as its copy behind the
 /// WebSocket header. On AMD Zen 3, a copy whose destination is a few bytes further into a page than
 /// its source is 20 times slower.
-fn encode(frame: &Frame) -> Message {
+fn encode(frame: &PeerFrame) -> Message {
     let headroom = websocket::HEADER_BYTES_MAX;
     Message::Binary(
         tungstenite::Bytes::from(frame.encode_with_headroom(headroom)).slice(headroom..),

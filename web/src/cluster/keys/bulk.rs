@@ -8,10 +8,10 @@ use super::plan::Plan;
 use raft_kv_core::api::{
     Compare, Delete, KeyRange, Op, Range, RangeResult, Read, Relation, Target, Txn, TxnResult,
 };
-use raft_kv_core::client::plan::{Goal, Selection};
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
+use raft_kv_core::plan::{Goal, Selection};
 use raft_kv_core::request::Reply;
 
 /// How many keys the preview of a delete lists.

@@ -3,11 +3,11 @@
 use super::client::{Client, Task};
 use super::past;
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::{
-    BatchId, Checkpoint, Header, Instruction, Journal, Preview, Selection, Skip, Step, Writer,
-};
 use raft_kv_core::error::Error;
 use raft_kv_core::health::capitalize;
+use raft_kv_core::plan::{
+    BatchId, Checkpoint, Header, Instruction, Journal, Preview, Selection, Skip, Step, Writer,
+};
 use raft_kv_core::request::{Consistency, Reply, Request, Response, Status, TxnLimits};
 use raft_kv_display::kubernetes::Review;
 use raft_kv_display::outcome::{Loss, Outcome, Verifier};

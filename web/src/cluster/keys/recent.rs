@@ -6,9 +6,9 @@
 use super::client::Client;
 use raft_kv_core::api::{ChangePage, ChangeQuery, KeyRange, Moment, Read};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::plan::Filter;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
+use raft_kv_core::plan::Filter;
 use raft_kv_core::request::{Request, Status, StoreStatus, UndoStatus};
 use raft_kv_display::history::{Row, Rows};
 use raft_kv_display::kubernetes::{self, marks_namespace};

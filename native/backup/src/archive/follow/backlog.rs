@@ -5,8 +5,8 @@ use crate::archive::envelope::CONTENT_BYTES;
 use crate::archive::follow::FollowOptions;
 use crate::archive::full::Saved;
 use crate::archive::name::Kind;
-use raft_kv_core::api::BackupRecord;
-use raft_kv_core::archive::{LogPage, Point, Segment};
+use raft_kv_core::api::{BackupRecord, LogPage, Point, Segment};
+use raft_kv_core::archive::changes_leases_or_users;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::LogSize;
 use raft_kv_core::time::UnixTime;
@@ -160,7 +160,7 @@ impl Backlog {
         }
         if end.index > self.read.index {
             let matters =
-                is_gap || end.revision > self.read.revision || segment.changes_leases_or_users();
+                is_gap || end.revision > self.read.revision || changes_leases_or_users(&segment);
             if matters {
                 self.last_change = end.index;
             }

@@ -4,7 +4,7 @@
 //! would take minutes to list, and all the inodes of a small file system.
 
 use crate::archive::envelope::CONTENT_BYTES;
-use raft_kv_core::archive::Segment;
+use raft_kv_core::api::Segment;
 use raft_kv_core::raft::LogSize;
 use std::mem::take;
 
@@ -42,7 +42,7 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::archive::Point;
+    use raft_kv_core::api::Point;
     use raft_kv_core::id::{Index, Term};
     use raft_kv_core::raft::{Entry, Payload};
     use raft_kv_core::time::ClusterTime;

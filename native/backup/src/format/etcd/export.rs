@@ -9,8 +9,7 @@ use crate::etcd_messages::{key_value, permission_message};
 use crate::format::bbolt::{self, Bucket, Record};
 use crate::format::{Content, Failure};
 use prost::Message as _;
-use raft_kv_core::api::{Name, Permission, ROOT};
-use raft_kv_core::archive::Lineage;
+use raft_kv_core::api::{Lineage, Name, Permission, ROOT};
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::migration::{AuthTables, UserRecord};
@@ -26,7 +25,7 @@ pub(crate) fn encode<'a>(
     on_measured: impl FnMut(usize),
 ) -> Content<'a> {
     let Snapshot { meta, store } = &backup.snapshot;
-    let Lineage { cluster, first_cluster } = Lineage::of(&meta.configuration, store);
+    let Lineage { cluster, first_cluster } = store.lineage(&meta.configuration);
     let voters = backup.voters().into_iter().map(|it| Voter { id: it.id.0, address: it.address });
     let origin = Origin {
         cluster: backup.cluster.0,

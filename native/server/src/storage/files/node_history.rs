@@ -1,4 +1,4 @@
-//! Keeps the node's [history](crate::metrics::node_history) in the data directory.
+//! Keeps the node's [history](crate::storage::measurements::node_history) in the data directory.
 //!
 //! Each line of the file is a checksum and the JSON of what has changed in one second. When the
 //! file has grown too long, the whole history replaces it as one line.
@@ -8,10 +8,9 @@
 //! log's fsyncs. They survive a crash of the process, but a power loss can take the last of them.
 
 use crate::background;
-use crate::metrics::Metrics;
-use crate::metrics::node_history::SharedNodeHistory;
 use crate::storage::files::datadir::{FILE_MODE, create_private};
 use crate::storage::files::name::IDENTITY;
+use crate::storage::measurements::node_history::SharedNodeHistory;
 use raft_kv_core::telemetry::node_history::{Cursor, NodeEvent, NodeHistory};
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;
@@ -23,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
+use tokio::sync::watch;
 use tracing::warn;
 
 const NAME: &str = "raft-kv.history";
@@ -51,15 +51,19 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Restores the history in `metrics` from the data directory `dir`, and starts to record it
-    /// there. On failure, logs a warning and returns `None`.
-    pub(crate) fn start(dir: &Path, metrics: Arc<Metrics>) -> Option<Self> {
+    /// Restores `history` from the data directory `dir`, and starts to record it there while that
+    /// has enough `free_bytes`. On failure, logs a warning and returns `None`.
+    pub(crate) fn start(
+        dir: &Path,
+        history: Arc<SharedNodeHistory>,
+        free_bytes: watch::Receiver<Option<u64>>,
+    ) -> Option<Self> {
         let path = dir.join(NAME);
         let ((stop, stopped), (running, ended)) = (channel(), channel());
-        let started = HistoryFile::open(&path, &metrics.history).and_then(|file| {
+        let started = HistoryFile::open(&path, &history).and_then(|file| {
             background::spawn("history", move || {
                 let _running: Sender<()> = running;
-                record(file, &metrics, &stopped);
+                record(file, &history, &free_bytes, &stopped);
             })
         });
         started.inspect_err(|error| warn_of(&path, error)).ok().map(|_| Self { stop, ended })
@@ -72,15 +76,19 @@ impl Recorder {
     }
 }
 
-fn record(mut file: HistoryFile, metrics: &Metrics, stop: &Receiver<bool>) {
-    let history = &metrics.history;
+fn record(
+    mut file: HistoryFile,
+    history: &SharedNodeHistory,
+    free_bytes: &watch::Receiver<Option<u64>>,
+    stop: &Receiver<bool>,
+) {
     let mut has_warned = false;
     loop {
         let stop = stop.recv_timeout(WRITE_INTERVAL);
         if stop == Ok(true) {
             history.add_event(wall_time(), NodeEvent::Stopped { is_clean: true });
         }
-        let has_room = metrics.disk_free_bytes.borrow().is_none_or(|free| free >= FREE_BYTES_MIN);
+        let has_room = free_bytes.borrow().is_none_or(|free| free >= FREE_BYTES_MIN);
         let written = if has_room || stop.is_ok() { file.write(history) } else { file.pause() };
         if let Err(error) = written
             && !std::mem::replace(&mut has_warned, true)

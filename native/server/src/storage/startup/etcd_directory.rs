@@ -6,7 +6,6 @@
 
 use crate::error::NodeError;
 use crate::identity::Identity;
-use crate::options::{InitialCluster, NodeOptions};
 use crate::storage::files::datadir::{DataDir, create_directory, io_error, sync_directory};
 use crate::storage::files::layout::{self, SNAP, WAL, member};
 use crate::storage::files::name::{IDENTITY, own_files};
@@ -17,9 +16,9 @@ use crate::storage::system::old_copies::ETCD_FOLDER as KEPT;
 use crate::storage::transfer::import;
 use raft_kv_backup::{Backup, EtcdDirectory, EtcdMember, Progress, file, numbered_members};
 use raft_kv_core::announcement::Intent;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::replica::storage::LOG_BYTES;
-use raft_kv_core::store::restore::Bump;
+use raft_kv_core::api::Bump;
+use raft_kv_core::id::{ClusterId, NodeId};
+use raft_kv_core::space::LOG_BYTES;
 use raft_kv_core::text::shell;
 use raft_kv_net::address::{Addresses, Url};
 use std::path::Path;
@@ -56,17 +55,30 @@ pub(crate) fn needs_conversion(root: &Path) -> bool {
     is_etcds(&member(root))
 }
 
+/// What a node's flags say about the conversion of its data directory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Conversion<'a> {
+    /// The data directory.
+    pub(crate) data_dir: &'a Path,
+    /// The directory for the log, if that has one of its own.
+    pub(crate) wal_dir: Option<&'a Path>,
+    /// The `host:port` at which peers reach the node.
+    pub(crate) address: &'a str,
+    /// The cluster token, unless it is etcd's default.
+    pub(crate) cluster_token: Option<&'a String>,
+    /// The number of members in `--initial-cluster`.
+    pub(crate) initial_members: usize,
+    /// Whether `--force-new-cluster` is set.
+    pub(crate) is_forced: bool,
+}
+
 /// Converts the data directory of `options`, which is etcd's. The revision and the history stay.
 ///
 /// # Errors
 /// It cannot be converted, and is left unchanged, or it cannot be written.
-pub(crate) fn convert(
-    options: &NodeOptions,
-    initial: &InitialCluster,
-    progress: &Progress,
-) -> Result<(), NodeError> {
-    let root = &options.data_dir;
-    let files = member(&options.data_dir);
+pub(crate) fn convert(options: Conversion<'_>, progress: &Progress) -> Result<(), NodeError> {
+    let root = options.data_dir;
+    let files = member(root);
     let failed = |error| io_error("write to", root, &error);
     let dir = DataDir::lock(root)?;
     layout::check(root)?;
@@ -81,10 +93,10 @@ pub(crate) fn convert(
         )));
     }
     let own_wal = files.join(WAL);
-    let wal = options.wal_dir.as_ref().filter(|_| !has_entries(&own_wal)).unwrap_or(&own_wal);
-    let etcd = EtcdDirectory::read(&files.join(SNAP), wal, initial.is_forced)
+    let wal = options.wal_dir.filter(|_| !has_entries(&own_wal)).unwrap_or(&own_wal);
+    let etcd = EtcdDirectory::read(&files.join(SNAP), wal, options.is_forced)
         .map_err(|reason| refusal(root, &reason))?;
-    let (node, addresses) = members(&etcd.members, &options.address)
+    let (node, addresses) = members(&etcd.members, options.address)
         .map_err(|reason| refusal(root, &format!("its members are unusable ({reason})")))?;
     if let Some(loss) = etcd.backup.losses.first() {
         return Err(NodeError::other(format!(
@@ -95,9 +107,9 @@ pub(crate) fn convert(
     let summary = etcd.backup.summary();
     let members = numbered_members(&addresses);
     // etcd's tools have no flag for the intent, and their procedures must not fail for lack of one.
-    let fallback = if initial.is_forced { Intent::Replacement } else { Intent::Copy };
+    let fallback = if options.is_forced { Intent::Replacement } else { Intent::Copy };
     let intent = etcd.backup.implied_intent(&members).unwrap_or(fallback);
-    let base = options.cluster_id(&addresses);
+    let base = ClusterId::with_token(&addresses, options.cluster_token);
     let restored = etcd.backup.restore(etcd.checksum, &members, base, Bump::By(0), intent);
     let cluster = restored.ok_or_else(|| refusal(root, "its revision is too high"))?;
     // An interrupted conversion may have left files, which this one replaces.
@@ -122,7 +134,7 @@ pub(crate) fn convert(
         summary.revision,
         files.join(KEPT).display()
     );
-    if addresses.len() == 1 && initial.addresses.len() > 1 {
+    if addresses.len() == 1 && options.initial_members > 1 {
         warn!(
             "as in etcd's data, this member is the only one of its cluster, although \
              --initial-cluster lists others; add them with etcdctl member add"

@@ -64,7 +64,7 @@ pub(crate) fn fence(dir: &Path, by: &Announcement) -> NodeError {
     // Reading a large store takes a while, and the process may be killed meanwhile.
     record(&text);
     if let Ok((_, own)) = export::read(dir, true, &Progress::new(false)) {
-        text += &format!(", while this node's is {}", describe(LastWrite::of(&own.snapshot.store)));
+        text += &format!(", while this node's is {}", describe(own.snapshot.store.last_write()));
         record(&text);
     }
     fenced(dir, &text)

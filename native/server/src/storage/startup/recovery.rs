@@ -28,7 +28,6 @@ use crate::storage::files::name::{IDENTITY, QUARANTINE_PREFIX};
 use crate::storage::log::old_entries::FoundLog;
 use crate::storage::startup::{etcd_directory, wal_dir};
 use crate::storage::transfer::import;
-use crate::view::Position;
 use listing::Listing;
 use raft_kv_core::api::{Command, Write};
 use raft_kv_core::error::ConfChangeError;
@@ -216,19 +215,6 @@ impl Inspected {
             Content::Empty => true,
             Content::Intact(it) => it.durable.entries.is_empty() && it.durable.snapshot.is_none(),
             Content::Corrupt { .. } => false,
-        }
-    }
-
-    /// The position of a node that has yet to start on this directory.
-    pub(crate) fn position(&self) -> Position {
-        let Content::Intact(recovered) = &self.content else {
-            return Position { has_data: !self.has_no_log(), ..Position::default() };
-        };
-        Position {
-            configuration: recovered.configuration().cloned().unwrap_or_default(),
-            has_formed: recovered.has_formed(),
-            has_data: !self.has_no_log(),
-            ..Position::default()
         }
     }
 

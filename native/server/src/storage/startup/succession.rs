@@ -2,7 +2,7 @@
 
 use crate::storage::startup::markers::Marker;
 use raft_kv_core::announcement::{Intent, Succession};
-use raft_kv_core::archive::Lineage;
+use raft_kv_core::api::Lineage;
 use raft_kv_core::id::ClusterId;
 use serde::{Deserialize, Serialize};
 use std::io;

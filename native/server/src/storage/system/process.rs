@@ -1,6 +1,6 @@
 //! The process's own use of resources, from `/proc`. Other systems than Linux report nothing.
 
-use crate::memory::{MemoryGauge, MemoryReading};
+use crate::storage::system::gauge::{MemoryGauge, MemoryReading};
 use crate::storage::system::limits::{MEMORY_BYTES_DEFAULT, resident_bytes_max};
 use rustix::param::page_size;
 use rustix::process::{Resource, getrlimit};

@@ -1,11 +1,11 @@
 //! The backup file that `raft-cli restore` sends to a waiting node, and its restore.
 
 use crate::error::NodeError;
-use crate::options::NodeOptions;
 use crate::storage::files::datadir::create_private;
 use crate::storage::startup::recovery;
 use crate::storage::transfer::{import, replace};
 use raft_kv_backup::{Progress, file};
+use raft_kv_core::id::NodeId;
 use raft_kv_core::wire::{RestoreOrder, RestorePlan};
 use std::fs::{self, File};
 use std::io;
@@ -52,27 +52,28 @@ pub(crate) fn discard(dir: &Path) {
     let _ = fs::remove_file(dir.join(FILE));
 }
 
-/// Restores the file into the data directory of a stopped node, and deletes it.
+/// Restores the file into the data directory `dir` of a stopped `node`, and deletes it.
 ///
 /// # Errors
 /// The node has got data meanwhile, the file is not the one that was ordered, or the directory
 /// cannot be written. The node's files are then unchanged.
 pub(crate) fn restore(
-    options: &NodeOptions,
+    dir: &Path,
+    node: NodeId,
     order: &RestoreOrder,
     progress: &Progress,
 ) -> Result<(), NodeError> {
-    let restored = restore_file(options, order, progress);
-    discard(&options.data_dir);
+    let restored = restore_file(dir, node, order, progress);
+    discard(dir);
     restored
 }
 
 fn restore_file(
-    options: &NodeOptions,
+    dir: &Path,
+    node: NodeId,
     order: &RestoreOrder,
     progress: &Progress,
 ) -> Result<(), NodeError> {
-    let dir = &options.data_dir;
     let failed = |reason: &str| NodeError::other(reason.to_owned());
     if !recovery::inspect(dir)?.has_no_log() {
         return Err(failed("the node has data by now"));
@@ -87,7 +88,7 @@ fn restore_file(
     let cluster = backup.into_cluster(*id, members, *bump, *intent);
     let cluster = cluster.ok_or_else(|| failed("the revision cannot be raised that far"))?;
     let keys = cluster.snapshot.store.len();
-    let aside = replace::replace(dir, cluster, options.id, progress)?;
+    let aside = replace::replace(dir, cluster, node, progress)?;
     info!("restored {keys} keys of revision {revision}, as a member of cluster {id}");
     if let Some(aside) = aside.filter(|aside| !replace::delete_if_empty(aside)) {
         info!("the earlier files are kept in {}", aside.display());

@@ -9,10 +9,10 @@ use crate::cluster::keys::plan::Plan;
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
 use raft_kv_core::api::KeyRange;
-use raft_kv_core::client::plan::{self, Filter, Goal, Selection, Skip};
 use raft_kv_core::error::Error;
 use raft_kv_core::health::capitalize;
 use raft_kv_core::order::Order as _;
+use raft_kv_core::plan::{self, Filter, Goal, Selection, Skip};
 use raft_kv_core::time::Instant;
 use raft_kv_display::escape;
 

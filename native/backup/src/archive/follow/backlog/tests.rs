@@ -1,7 +1,6 @@
 use super::*;
 use crate::archive::name::TimelineId;
-use raft_kv_core::api::{Command, Write};
-use raft_kv_core::archive::Lineage;
+use raft_kv_core::api::{Command, Lineage, Write};
 use raft_kv_core::id::{Incarnation, Term};
 use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::time::ClusterTime;

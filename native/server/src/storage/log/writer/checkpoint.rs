@@ -14,16 +14,15 @@
 //! the only thread that has those files deleted, the files of both stay.
 
 use super::{Failure, Writer};
-use crate::background;
-use crate::descriptors;
-use crate::metrics::Fsyncs;
 use crate::storage::clones::Progress;
 use crate::storage::files::SYNC_BYTES;
 use crate::storage::files::data::{DataFiles, uncache};
 use crate::storage::files::datadir::DataDir;
 use crate::storage::files::name::{Name, file_name};
 use crate::storage::files::reserve::{Backed, Reserve};
+use crate::storage::measurements::Fsyncs;
 use crate::storage::system::limits::measure_volume;
+use crate::{background, descriptors};
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
 use raft_kv_core::replica::storage::{CloneHolder, StorageInput};

@@ -128,7 +128,7 @@ impl RecoveredState {
     }
 
     /// Whether a configuration that names the cluster's incarnation is known to be committed.
-    pub(super) fn has_formed(&self) -> bool {
+    pub fn has_formed(&self) -> bool {
         let Durable { snapshot, entries, commit, .. } = &self.durable;
         let base = snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
         let committed = entries.iter().take(commit.0.saturating_sub(base) as usize);

@@ -1,11 +1,10 @@
 //! What a link carries after its hellos.
 
-use crate::binary;
 use crate::bytes::Bytes;
-use crate::collections::bounded;
 use crate::config::REQUEST_BYTES_CEILING;
 use crate::replica::PeerBody;
 use crate::wire::PeerId;
+use crate::{binary, bounded};
 use serde::{Deserialize, Deserializer, Serialize};
 
 const LANES: usize = 3;
