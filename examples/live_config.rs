@@ -5,9 +5,9 @@
 //!     raft-cli set config/color blue
 
 use raft_kv_client::{Client, ClientError};
-use raft_kv_core::api::{Item, KeyRange, Watch};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error::Compacted;
+use raft_kv_protocol::api::{Item, KeyRange, Watch};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error::Compacted;
 use std::{collections::BTreeMap, env, time::Duration};
 
 #[tokio::main(flavor = "current_thread")]

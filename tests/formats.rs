@@ -51,7 +51,7 @@ fn golden(file: &str, samples: &[(String, String)]) {
 
 /// Formats bytes as hexadecimal, 32 bytes per line.
 fn hex(bytes: &[u8]) -> String {
-    bytes.chunks(32).map(raft_kv_core::text::base16).collect::<Vec<_>>().join("\n")
+    bytes.chunks(32).map(raft_kv_protocol::text::base16).collect::<Vec<_>>().join("\n")
 }
 
 /// Calls `with` on every single-bit mutation of `bytes`, with the offset of the changed byte.

@@ -43,12 +43,12 @@ use corruption::Fault;
 use directory::{Directory, Name, Step};
 #[cfg(feature = "nodes")]
 use native::Outcome;
-use raft_kv_core::api::{self, Command, Condition};
-use raft_kv_core::config::ValueLimits;
-use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::{Entry, HardState, Payload};
-use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{DiskWrite, Snapshot};
+use raft_kv_consensus::{Entry, HardState, Payload};
+use raft_kv_log::wal::{DiskWrite, Snapshot};
+use raft_kv_protocol::api::{self, Command, Condition};
+use raft_kv_protocol::config::ValueLimits;
+use raft_kv_protocol::id::{Index, NodeId, Term};
+use raft_kv_protocol::time::ClusterTime;
 use raft_kv_testbed::sweep;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;

@@ -6,11 +6,11 @@ mod checker;
 #[path = "simulation/histories.rs"]
 mod histories;
 
-use raft_kv_core::api::CLUSTER_VERSION_MAX;
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::Goal;
-use raft_kv_core::replica::Replica;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Goal;
+use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
+use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::Replica;
 use raft_kv_sim::checker::Property;
 use raft_kv_sim::options::{NetworkOptions, StorageEvent, TargetedFaults};
 use raft_kv_sim::scenario::{Failure, Outcome, Scenario, play_checked};

@@ -6,7 +6,7 @@ use crate::results::{Outcome, median, number};
 use crate::scenarios::{self, Metric};
 use crate::{coordination, mix, recovery};
 use Bound::{AtLeast, AtMost};
-use raft_kv_core::config::Timing;
+use raft_kv_protocol::config::Timing;
 use serde::Serialize;
 use std::fmt::Write as _;
 

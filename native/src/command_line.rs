@@ -21,11 +21,11 @@ use crate::error::ExitError;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use raft_kv_admin::typed;
 use raft_kv_cli::shared::{usage_message, write_manual};
-use raft_kv_core::api::CLUSTER_VERSION_MAX;
-use raft_kv_core::config::{TXN_OPS_DEFAULT, Timing};
-use raft_kv_display::typed;
 use raft_kv_net::address::{Address, Addresses};
+use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
+use raft_kv_protocol::config::{TXN_OPS_DEFAULT, Timing};
 use raft_kv_server::{BootstrapMode, HostPattern, NodeOptions};
 use retention::Bound;
 use sources::Settings;
@@ -516,8 +516,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
 mod tests {
     use super::*;
     use raft_kv_cli::shared::EXIT_USAGE;
-    use raft_kv_core::config::Retention;
-    use raft_kv_core::id::NodeId;
+    use raft_kv_protocol::config::Retention;
+    use raft_kv_protocol::id::NodeId;
 
     const THREE: &str = "localhost:8001,localhost:8002,localhost:8003";
     const ONE: &str = "localhost:8001";

@@ -72,19 +72,19 @@ use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
 use crate::sometimes::{Point, Sometimes};
 pub(crate) use plans::PlanReport;
-use raft_kv_core::api::{Caller, WatchEvent, WatchRequest, WatchResponse, Write};
-use raft_kv_core::collections::ChunkedVec;
-use raft_kv_core::config::{Limits, Timing};
-use raft_kv_core::error::Error;
-use raft_kv_core::fair::Holder;
-use raft_kv_core::id::{
+use raft_kv_consensus::internal::ChunkedVec;
+use raft_kv_consensus::{Body, Configuration, Durable, Event, Message};
+use raft_kv_protocol::api::{Caller, WatchEvent, WatchRequest, WatchResponse, Write};
+use raft_kv_protocol::config::{Limits, Timing};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{
     EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Term, Ticket, WriteSeq,
 };
-use raft_kv_core::raft::{Body, Configuration, Durable, Event, Message};
-use raft_kv_core::replica::{Effects, Envelope, PeerBody};
-use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::request::{Reply, Request};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Effects, Envelope, PeerBody};
+use raft_kv_store::Store;
+use raft_kv_store::fair::Holder;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks the safety properties across all nodes of a simulated cluster.

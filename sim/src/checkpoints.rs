@@ -1,9 +1,9 @@
 //! What a simulated driver remembers about its checkpoint, its purge and its clones of the store.
 
 use crate::queue::Key;
-use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::replica::storage::CloneHolder;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_log::wal::Snapshot;
+use raft_kv_protocol::id::{Index, Revision};
+use raft_kv_replica::storage::CloneHolder;
 
 /// The state of a running node's storage tasks.
 #[derive(Clone, Debug, Default)]

@@ -1,4 +1,4 @@
-//! The simulator's driver of [`raft_kv_core::client`], which all simulated clients share.
+//! The simulator's driver of [`raft_kv_protocol::client`], which all simulated clients share.
 //!
 //! It supplies what a real driver does: connections, timers and the choice of a node. A client is
 //! polled with a [`Context`] when its timer fires or something arrives. Early polls are harmless.
@@ -18,11 +18,11 @@ use crate::node::Node;
 use crate::options::Options;
 use crate::random::Random;
 use crate::sometimes::Sometimes;
-use raft_kv_core::api::{Caller, WatchRequest, WatchResponse};
-use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::replica::{Availability, Replica};
-use raft_kv_core::request::{Request, Response};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::{Caller, WatchRequest, WatchResponse};
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::request::{Request, Response};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Availability, Replica};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

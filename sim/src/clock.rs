@@ -2,7 +2,7 @@
 //! A node sees only its own clock.
 
 use crate::random::{Purpose, Random};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 
 /// The rate of an accurate clock, in parts per million of true time.
 pub(crate) const TRUE_RATE_PPM: u64 = 1_000_000;

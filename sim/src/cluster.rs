@@ -70,14 +70,14 @@ use crate::workload::fuzz_client::FuzzClient;
 use crate::workload::lock_client::{LockClient, LockClientId};
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use crate::workload::{PendingOperation, Workload};
-use raft_kv_core::api::CLUSTER_VERSION_MAX;
-use raft_kv_core::collections::ChunkedVec;
-use raft_kv_core::error::ConfChangeError;
-use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
-use raft_kv_core::raft::{Configuration, Member};
-use raft_kv_core::replica::Input;
-use raft_kv_core::time::Instant;
-use raft_kv_core::wal::Owner;
+use raft_kv_consensus::internal::ChunkedVec;
+use raft_kv_consensus::{Configuration, Member};
+use raft_kv_log::wal::Owner;
+use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
+use raft_kv_protocol::error::ConfChangeError;
+use raft_kv_protocol::id::{ClusterId, Incarnation, Index, NodeId, Term};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::Input;
 use std::time::Duration;
 
 /// Maximum number of events at one instant. Exceeding it is reported as a livelock.

@@ -3,10 +3,10 @@
 use crate::checker::Stamp;
 use crate::options::Options;
 use crate::random::{Purpose, Random};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::link::{ConnectionId, Failure, Lane, PeerFrame, Settings};
-use raft_kv_core::replica::{Envelope, PeerBody};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::link::{ConnectionId, Failure, Lane, PeerFrame, Settings};
+use raft_kv_replica::{Envelope, PeerBody};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// One end of a connection. The two ends differ in their lowest bit.

@@ -10,15 +10,15 @@ use crate::coverage::clients::PendingRequests;
 use crate::coverage::membership::MembershipHistory;
 use crate::node::Node;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::config::Timing;
-use raft_kv_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
-use raft_kv_core::raft::{
+use raft_kv_consensus::{
     Candidate, Configuration, Durable, Event, HardState, Mode, Raft, Role, RoleName,
     StepDownReason, VoteRejection,
 };
-use raft_kv_core::replica::{Effects, Replica};
-use raft_kv_core::time::Instant;
-use raft_kv_core::wal::DiskWrite;
+use raft_kv_log::wal::DiskWrite;
+use raft_kv_protocol::config::Timing;
+use raft_kv_protocol::id::{EntryId, Index, NodeId, Term, WriteSeq};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Effects, Replica};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

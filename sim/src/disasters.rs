@@ -2,11 +2,11 @@
 //! exist at once.
 //!
 //! The main simulator checks the log of one cluster, so it cannot run two side by side. Here each
-//! machine runs a replica and its [`Fence`](raft_kv_core::fencing::Fence), with a disk that takes
-//! no time and a wall clock that may be years off. The operator wipes directories, puts old copies
-//! back, and practices restores at wrong addresses. Then the cluster loses its quorum, and is
-//! replaced. The old machines return, some with their data and some wiped, often behind a firewall
-//! at first. The run checks:
+//! machine runs a replica and its [`Fence`](raft_kv_replica::fencing::Fence), with a disk that
+//! takes no time and a wall clock that may be years off. The operator wipes directories, puts old
+//! copies back, and practices restores at wrong addresses. Then the cluster loses its quorum, and
+//! is replaced. The old machines return, some with their data and some wiped, often behind a
+//! firewall at first. The run checks:
 //!
 //! - [`Property::StatedIntent`]: only a stated replacement stops a cluster, and no empty cluster is
 //!   created while an initial member has data.
@@ -25,12 +25,12 @@ use crate::disasters::machine::{Backup, Directory, address, index_of};
 use crate::disasters::site::{Firewall, Site, Writer};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::announcement::Intent;
-use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::raft::{Change, Goal, Member};
-use raft_kv_core::startup::Flags;
-use raft_kv_core::time::UnixTime;
-use raft_kv_core::wal::Owner;
+use raft_kv_consensus::{Change, Goal, Member};
+use raft_kv_log::wal::Owner;
+use raft_kv_protocol::announcement::Intent;
+use raft_kv_protocol::id::{ClusterId, NodeId};
+use raft_kv_protocol::time::UnixTime;
+use raft_kv_replica::startup::Flags;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;

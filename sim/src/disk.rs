@@ -19,17 +19,17 @@ pub(crate) use values::{
 use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::config::ValueLimits;
-use raft_kv_core::id::{EntryId, Incarnation, Index, Process, Revision, WriteSeq};
-use raft_kv_core::raft::{Durable, SnapshotMeta};
-use raft_kv_core::store::journal::StoreFiles;
-use raft_kv_core::store::journal::undo::UndoSettings;
-use raft_kv_core::time::Instant;
-use raft_kv_core::wal::snapshot::Decoder;
-use raft_kv_core::wal::{
+use raft_kv_consensus::{Durable, SnapshotMeta};
+use raft_kv_log::wal::snapshot::Decoder;
+use raft_kv_log::wal::{
     DiskWrite, LogIndex, LogRetention, Op, Owner, Rebuild, Replay, ReplayError, Replayed, Snapshot,
     Tail, Wal,
 };
+use raft_kv_protocol::config::ValueLimits;
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, Process, Revision, WriteSeq};
+use raft_kv_protocol::time::Instant;
+use raft_kv_store::journal::StoreFiles;
+use raft_kv_store::journal::undo::UndoSettings;
 use std::time::Duration;
 
 /// The unit of atomic writes.
@@ -594,8 +594,8 @@ enum CrashMode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::id::{ClusterId, NodeId, Term};
-    use raft_kv_core::raft::HardState;
+    use raft_kv_consensus::HardState;
+    use raft_kv_protocol::id::{ClusterId, NodeId, Term};
 
     /// A disk that has lost the first of two writes and kept the second.
     fn disk_with_a_hole() -> Disk {

@@ -1,8 +1,8 @@
 //! Short, human-readable formatting of keys, values, requests and responses.
 
-use raft_kv_core::api::{Condition, Item, KeyWrite, Read, Write};
-use raft_kv_core::request::{Reply, Request, Response};
-use raft_kv_core::text;
+use raft_kv_protocol::api::{Condition, Item, KeyWrite, Read, Write};
+use raft_kv_protocol::request::{Reply, Request, Response};
+use raft_kv_protocol::text;
 use std::fmt;
 
 /// Longer keys and values are truncated to this many characters.

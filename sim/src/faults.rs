@@ -8,11 +8,11 @@ pub(crate) use plan::plan;
 
 use crate::clock::TRUE_RATE_PPM;
 use crate::faults::lock::{LockAction, LockClientId};
-use raft_kv_core::api::Condition;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Goal;
-use raft_kv_core::text;
+use raft_kv_consensus::Goal;
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::text;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

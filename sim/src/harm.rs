@@ -6,10 +6,10 @@
 use crate::checker::Property;
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::linearizability::{Call, Operation, Outcome};
-use raft_kv_core::api::Command;
-use raft_kv_core::id::Index;
-use raft_kv_core::raft::{Log, Payload};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::{Log, Payload};
+use raft_kv_protocol::api::Command;
+use raft_kv_protocol::id::Index;
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 /// The consequence of a bug that ended a run. See [`crate::Sim::continue_until_harm`].

@@ -9,11 +9,11 @@ mod search;
 
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::linearizability::search::Search;
-use raft_kv_core::api::{Condition, KeyWrite, Write, Written};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::api::{Condition, KeyWrite, Write, Written};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::Reply;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,12 +1,12 @@
 //! A node's budget for replies and watch events. It is the real [`Ledger`], with clients that take
 //! a random time to read.
 
-use raft_kv_core::error::Error;
-use raft_kv_core::fair::{Demand, Flow, Holder, Ledger, Purpose, Share, share_max};
-use raft_kv_core::id::Ticket;
-use raft_kv_core::replica::Input;
-use raft_kv_core::store::Accounts;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Ticket;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::Input;
+use raft_kv_store::Accounts;
+use raft_kv_store::fair::{Demand, Flow, Holder, Ledger, Purpose, Share, share_max};
 use std::collections::BTreeMap;
 
 /// One in this many waits times out at once.

@@ -18,18 +18,18 @@ pub(crate) use keys::contains;
 use crate::model::access::Rules;
 use crate::model::keys::{Claims, Draft, Keys};
 use crate::model::sessions::Sessions;
-use raft_kv_core::api::{
+use raft_kv_consensus::internal::ChunkedVec;
+use raft_kv_protocol::api::{
     Alarm, Author, Caller, Command, Item, KeyChange, KeyRange, LeaseBatch, LeaseInfo, LeaseList,
     Name, Op, OpResult, OwnedLeases, Read, Receipt, Renewed, Stamp, StoreHash, Target, Txn,
     TxnResult, Write,
 };
-use raft_kv_core::collections::ChunkedVec;
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::{AlarmKind, Error, Limit};
-use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
-use raft_kv_core::order::Order as _;
-use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::time::ClusterTime;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::{AlarmKind, Error, Limit};
+use raft_kv_protocol::id::{ClaimId, Index, LeaseId, Revision};
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::request::{Reply, Response};
+use raft_kv_protocol::time::ClusterTime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

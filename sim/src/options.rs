@@ -9,10 +9,10 @@ pub(crate) use storage::ROOMY_BYTES;
 pub use storage::{Resource, StorageEvent, StorageOptions};
 
 use crate::random::{Purpose, Random, mix};
-use raft_kv_core::api::Caller;
-use raft_kv_core::config::{Limits, Timing, ValueLimits};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Extensions;
+use raft_kv_consensus::Extensions;
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::config::{Limits, Timing, ValueLimits};
+use raft_kv_protocol::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

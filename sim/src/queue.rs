@@ -4,11 +4,11 @@ use crate::connections::SocketId;
 use crate::faults::Command;
 use crate::network::Flight;
 use crate::sometimes::Point;
-use raft_kv_core::fair::Share;
-use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::replica::storage::StorageInput;
-use raft_kv_core::replica::{Fetch, Job};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::storage::StorageInput;
+use raft_kv_replica::{Fetch, Job};
+use raft_kv_store::fair::Share;
 
 /// A scheduled event.
 #[derive(Clone, Debug)]

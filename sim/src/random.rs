@@ -1,7 +1,7 @@
 //! Seeded random numbers. Each subsystem has its own generator, so that an extra draw in the
 //! network, for example, does not change the behaviour of the disks.
 
-use raft_kv_core::time::micros;
+use raft_kv_protocol::time::micros;
 use rand_core::Rng as _;
 use rand_pcg::Pcg32;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::faults::Command;
 use crate::options::{DiskOptions, NetworkOptions, Options, WorkloadOptions};
 use crate::random::mix;
 use crate::scenario::{Failure, Scenario};
-use raft_kv_core::config::Limits;
+use raft_kv_protocol::config::Limits;
 use std::time::Duration;
 
 /// Seeds tried for each simplification of the options, which changes the random draws anyway.

@@ -15,9 +15,9 @@ use crate::standalone::driver::{Driver, NODE};
 use crate::workload::access;
 use crate::workload::fuzz_client::FuzzClient;
 use crate::workload::lister::Listing;
-use raft_kv_core::api::{AuthChange, Caller, Read, WatchRequest, Write};
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::api::{AuthChange, Caller, Read, WatchRequest, Write};
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::Reply;
 use std::fmt;
 use std::time::Duration;
 

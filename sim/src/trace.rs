@@ -10,11 +10,11 @@ use crate::checker::Violation;
 use crate::faults::Command;
 use crate::network::{Endpoint, Flight, Packet};
 use postcard::ser_flavors::Flavor;
-use raft_kv_core::id::{EntryId, NodeId, Term, WriteSeq};
-use raft_kv_core::raft::Event;
-use raft_kv_core::replica::{Envelope, PeerBody};
-use raft_kv_core::telemetry::StatusReport;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Event;
+use raft_kv_protocol::id::{EntryId, NodeId, Term, WriteSeq};
+use raft_kv_protocol::telemetry::StatusReport;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Envelope, PeerBody};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -328,8 +328,8 @@ pub fn read_run(line: &str) -> Option<&str> {
 mod tests {
     use super::*;
     use crate::checker::Property;
-    use raft_kv_core::error::Error;
-    use raft_kv_core::id::Ticket;
+    use raft_kv_protocol::error::Error;
+    use raft_kv_protocol::id::Ticket;
 
     fn fingerprint(event: TraceEvent) -> u64 {
         let mut trace = Trace::new();

@@ -2,9 +2,9 @@
 //! that.
 
 use crate::random::{Purpose, Random, mix};
-use raft_kv_core::id::{Incarnation, Index, Revision};
-use raft_kv_core::replica::storage::{DiskSpace, StorageInput, Volume};
-use raft_kv_core::store::journal::undo::UndoSettings;
+use raft_kv_protocol::id::{Incarnation, Index, Revision};
+use raft_kv_replica::storage::{DiskSpace, StorageInput, Volume};
+use raft_kv_store::journal::undo::UndoSettings;
 use std::time::Duration;
 
 /// The length of a segment in a node's measurements of its disk.

@@ -5,9 +5,9 @@
 
 use crate::checkpoints::{Checkpoints, Stage};
 use crate::disk::Disk;
-use raft_kv_core::files::MemoryDirectory;
-use raft_kv_core::replica::storage::{DiskSpace, Volume};
-use raft_kv_core::wal::Snapshot;
+use raft_kv_log::wal::Snapshot;
+use raft_kv_replica::storage::{DiskSpace, Volume};
+use raft_kv_store::files::MemoryDirectory;
 
 /// A log keeps this many spare segments, and is full with fewer than one less.
 const SPARES: u64 = 3;

@@ -1,8 +1,8 @@
 //! Simulated clients, and the history of their operations.
 //!
 //! Each client has one operation in flight at a time, and leaves its retries to
-//! [`raft_kv_core::client`]. Client 0, the scripted client, executes commands; the others generate
-//! random operations.
+//! [`raft_kv_protocol::client`]. Client 0, the scripted client, executes commands; the others
+//! generate random operations.
 //!
 //! These clients set, delete and get single keys. The submodules have the clients that use the rest
 //! of the store.
@@ -31,14 +31,14 @@ use crate::options::{Options, WorkloadOptions};
 use crate::random::Random;
 use crate::workload::lock_client::PREFIX;
 use attempt::Attempt;
-use raft_kv_core::api::{Condition, Item, Read, Session, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client;
-use raft_kv_core::collections::ChunkedVec;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_core::request::{Reply, Request, Response};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::internal::ChunkedVec;
+use raft_kv_protocol::api::{Condition, Item, Read, Session, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{NodeId, Revision};
+use raft_kv_protocol::request::{Reply, Request, Response};
+use raft_kv_protocol::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

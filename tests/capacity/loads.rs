@@ -1,14 +1,14 @@
 //! Series of writes that take as much memory as they can for what they count.
 
 use crate::subject::{CAPACITY, SESSIONS_MAX, Subject};
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Access, Alarm, AuthChange, BackupRecord, Condition, Delete, KeyRange, Name, Op, OwnedLeases,
     Permission, Put, Session, TTL_MAX, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::AlarmKind;
-use raft_kv_core::id::{ClaimId, ClientId, Index, LeaseId, NodeId, Sequence};
-use raft_kv_core::time::UnixTime;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::AlarmKind;
+use raft_kv_protocol::id::{ClaimId, ClientId, Index, LeaseId, NodeId, Sequence};
+use raft_kv_protocol::time::UnixTime;
 
 /// The lease of all leased keys. It ends with the next tick.
 const HOLDER: LeaseId = LeaseId(1);

@@ -1,15 +1,15 @@
 //! A store that is driven as a node drives it, and the bounds on its measurements.
 
 use crate::heap::{in_use, peak_of};
-use raft_kv_core::api::{
+use raft_kv_consensus::SnapshotMeta;
+use raft_kv_log::wal::snapshot;
+use raft_kv_protocol::api::{
     CLUSTER_VERSION_MAX, Caller, Command, NAME_BYTES_MAX, Name, Session, Settings, Write,
 };
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::store::{Store, WorkBudget};
-use raft_kv_core::time::{ClusterTime, UnixTime};
-use raft_kv_core::wal::snapshot;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{Index, Revision};
+use raft_kv_protocol::time::{ClusterTime, UnixTime};
+use raft_kv_store::{Store, WorkBudget};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 

@@ -1,11 +1,11 @@
 //! The certificates of a cluster that uses TLS.
 
 use raft_kv_client::{CertificatePaths, ConnectOptions};
-use raft_kv_core::api::ROOT;
 use raft_kv_net::address::host_and_port;
 use raft_kv_net::certificates::{self, CA, NODE, certificate_path, client_stem, key_path};
 use raft_kv_net::tls::issue::Authority;
 use raft_kv_net::tls::{Connector, TlsError};
+use raft_kv_protocol::api::ROOT;
 use std::path::{Path, PathBuf};
 
 const DAYS: u32 = 30;

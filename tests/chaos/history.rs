@@ -5,8 +5,8 @@
 mod published;
 
 use published::Verdict;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::Revision;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::Revision;
 use raft_kv_sim::linearizability::{self, Call, Operation, Outcome};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -242,7 +242,7 @@ pub(crate) fn check_history(
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use raft_kv_core::api::Condition;
+    use raft_kv_protocol::api::Condition;
 
     fn operation(time: u64, call: Call, result: Option<Outcome>) -> Operation {
         let returned = result.is_some().then_some(time + 1);

@@ -2,9 +2,9 @@
 
 use crate::cluster::FaultyCluster;
 use raft_kv_client::Client;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{Change, Configuration, Goal, Member};
-use raft_kv_core::request::Request;
+use raft_kv_consensus::{Change, Configuration, Goal, Member};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::request::Request;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

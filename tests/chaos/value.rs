@@ -1,6 +1,6 @@
 //! Large values derived from short names, so that the history needs to store only the names.
 
-use raft_kv_core::bytes::Bytes;
+use raft_kv_protocol::bytes::Bytes;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The first byte of a name that stands for a large value.

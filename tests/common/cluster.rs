@@ -3,14 +3,14 @@
 //! itself. Its purpose is to give other tests nodes in realistic, reachable states.
 
 use crate::tape::Tape;
-use raft_kv_core::api::{self, Condition, Read};
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::{Change, Durable, Entry, Goal, HardState, Member};
-use raft_kv_core::replica::{Config, Effects, Envelope, Input, Replica};
-use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::time::Instant;
-use raft_kv_core::wal::{DiskWrite, Snapshot, snapshot};
+use raft_kv_consensus::{Change, Durable, Entry, Goal, HardState, Member};
+use raft_kv_log::wal::{DiskWrite, Snapshot, snapshot};
+use raft_kv_protocol::api::{self, Condition, Read};
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Config, Effects, Envelope, Input, Replica};
 use raft_kv_testbed::{Storage, Testbed, config, member};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! An in-memory disk that executes [`Wal`] operations. Tests can inspect and corrupt its bytes.
 
-use raft_kv_core::id::{ClusterId, EntryId, Incarnation, NodeId};
-use raft_kv_core::raft::Durable;
-use raft_kv_core::wal::{Op, Owner, ReplayError, Replayed, Snapshot, Wal, replay, snapshot};
+use raft_kv_consensus::Durable;
+use raft_kv_log::wal::{Op, Owner, ReplayError, Replayed, Snapshot, Wal, replay, snapshot};
+use raft_kv_protocol::id::{ClusterId, EntryId, Incarnation, NodeId};
 use std::collections::BTreeMap;
 
 /// The cluster that owns the disk.

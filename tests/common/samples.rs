@@ -1,7 +1,13 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
-use raft_kv_core::announcement::{self, Announcement, ForeignNode, Intent, LastWrite, Succession};
-use raft_kv_core::api::{
+use raft_kv_consensus::{
+    AppendResult, Body, Change, Configuration, DiskHealth, Entry, Event, Goal, Member, Message,
+    NotReady, Payload, Profile, RoleName, SnapshotMeta, StepDownReason, VoteRejection,
+};
+use raft_kv_protocol::announcement::{
+    self, Announcement, ForeignNode, Intent, LastWrite, Succession,
+};
+use raft_kv_protocol::api::{
     self, Access, AuthChange, AuthInfo, AuthQuery, Author, BackupRecord, Backups, Bump, Caller,
     ChangePage, ChangeQuery, Command, Compare, Condition, Delete, Item, KeyChange, KeyHistory,
     KeyRange, LeaseBatch, LeaseInfo, LeaseList, LeasePage, LeaseUsage, Lineage, ListedLease,
@@ -11,38 +17,36 @@ use raft_kv_core::api::{
     Target, Txn, TxnOutcome, TxnResult, Usage, Watch, WatchEvent, WatchRequest, WatchResponse,
     Write,
 };
-use raft_kv_core::error::{AlarmKind, AuthError, ConfChangeError, Error, Limit};
-use raft_kv_core::fair::Flow;
-use raft_kv_core::id::{
+use raft_kv_protocol::error::{AlarmKind, AuthError, ConfChangeError, Error, Limit};
+use raft_kv_protocol::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
 };
-use raft_kv_core::link::{Lane, Packet, Part, PeerFrame, Prefix};
-use raft_kv_core::raft::{
-    AppendResult, Body, Change, Configuration, DiskHealth, Entry, Event, Goal, Member, Message,
-    NotReady, Payload, Profile, RoleName, SnapshotMeta, StepDownReason, VoteRejection,
-};
-use raft_kv_core::replica::storage::DiskCapacity;
-use raft_kv_core::replica::{
-    ClockMessage, Leadership, PeerBody, QuotaMessage, SpeedMessage, StateCheckId,
-    StateCheckMessage, Testimony,
-};
-use raft_kv_core::request::{
+use raft_kv_protocol::request::{
     Applied, Changed, Consistency, EntryContent, EntrySummary, FollowerProgress, FollowerStatus,
     LogExcerpt, Reply, Request, Resources, Response, Stall, StateCheckResult, StateCheckStatus,
     Status, StoreStatus, TxnLimits, ValueStatus, Wait, Waits,
 };
-use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
-use raft_kv_core::telemetry::mass_delete::MassDelete;
-use raft_kv_core::telemetry::node_history::{
+use raft_kv_protocol::telemetry::bundle::{
+    CertificateStatus, Diagnostics, NodeSettings, PeerStatus,
+};
+use raft_kv_protocol::telemetry::mass_delete::MassDelete;
+use raft_kv_protocol::telemetry::node_history::{
     Alarm, Cursor, Latency, NodeEvent, NodeHistory, Recent, Record, Sample,
 };
-use raft_kv_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
-use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
-use raft_kv_core::wire::{
+use raft_kv_protocol::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
+use raft_kv_protocol::time::{ClusterTime, Instant, UnixTime};
+use raft_kv_protocol::wire::{
     Credentials, Frame, Hello, PeerId, RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep,
     VERSION, Welcome,
 };
+use raft_kv_replica::link::{Lane, Packet, Part, PeerFrame, Prefix};
+use raft_kv_replica::storage::DiskCapacity;
+use raft_kv_replica::{
+    ClockMessage, Leadership, PeerBody, QuotaMessage, SpeedMessage, StateCheckId,
+    StateCheckMessage, Testimony,
+};
+use raft_kv_store::fair::Flow;
 
 const ALARM: api::Alarm = api::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
 
@@ -225,7 +229,7 @@ pub(crate) fn reports_of_version_8() -> Vec<(String, Frame)> {
 
 /// The reports with what only version 9 can express, named after those without it.
 pub(crate) fn reports_of_version_9() -> Vec<(String, Frame)> {
-    let undo = raft_kv_core::request::UndoStatus {
+    let undo = raft_kv_protocol::request::UndoStatus {
         retention_seconds: 86_400,
         reach_seconds: 3_000,
         is_cut_short: true,
@@ -1074,7 +1078,7 @@ fn status_report() -> StatusReport {
 
 fn status() -> Status {
     Status {
-        full_disk: Some(raft_kv_core::request::FullDisk::Log),
+        full_disk: Some(raft_kv_protocol::request::FullDisk::Log),
         node: NodeId(1),
         role: RoleName::Leader,
         term: Term(5),

@@ -1,10 +1,10 @@
 //! A fixed sequence of WAL writes: terms, votes, entries, conflicts, and snapshots of each kind.
 
-use raft_kv_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
-use raft_kv_core::raft::{Configuration, Entry, HardState, Payload, SnapshotMeta};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{DiskWrite, Snapshot};
+use raft_kv_consensus::{Configuration, Entry, HardState, Payload, SnapshotMeta};
+use raft_kv_log::wal::{DiskWrite, Snapshot};
+use raft_kv_protocol::id::{EntryId, Index, NodeId, Term, WriteSeq};
+use raft_kv_protocol::time::ClusterTime;
+use raft_kv_store::Store;
 
 /// Returns the writes. Their snapshots have this `configuration`, and an empty store.
 pub(crate) fn writes(configuration: &Configuration) -> Vec<DiskWrite> {

@@ -5,8 +5,8 @@
 
 use crate::page::Page;
 use crate::{Scenario, scenarios};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::{Command, Options, Sim};
 use std::ops::Range;
 

@@ -1,7 +1,7 @@
 //! Interned log prefixes. Two logs are equal up to an entry exactly if their prefix ids are equal.
 
 use crate::fingerprint::{Origin, Permutation, combine, fingerprint};
-use raft_kv_core::raft::Entry;
+use raft_kv_consensus::Entry;
 use std::collections::HashMap;
 
 /// The id of a log prefix. The empty prefix is 0.

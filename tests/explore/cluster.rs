@@ -1,11 +1,10 @@
 //! A global state: the nodes, the messages in flight, and the history that the checks need.
 
-use crate::bounds::NODES_MAX;
-use crate::bounds::{BUDGET_KINDS, Bounds};
+use crate::bounds::{BUDGET_KINDS, Bounds, NODES_MAX};
 use crate::fingerprint::{combine, mix};
 use crate::node::{Node, PacketId};
 use crate::space::{CommitId, NodeState, Space};
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 
 /// Capacities of the fixed-size arrays in a state.
 const TERMS_MAX: usize = 8;

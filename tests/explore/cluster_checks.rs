@@ -7,8 +7,8 @@ use crate::node::Node;
 use crate::node::checks::is_quorum;
 use crate::space::{Commit, Move, NodeState, Space};
 use crate::violation::{Check, ensure};
-use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_core::raft::{Configuration, Role};
+use raft_kv_consensus::{Configuration, Role};
+use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
 
 impl Cluster {
     /// Checks the move of the node at `node_index` from state `before`, and records new leaders and

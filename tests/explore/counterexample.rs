@@ -109,7 +109,7 @@ fn describe_step(
 fn summarize(node: &Node) -> String {
     let raft = &node.raft;
     let log: Vec<String> = (raft.log().base().index.0..=raft.log().last_index().0)
-        .filter_map(|index| raft.log().term_at(raft_kv_core::id::Index(index)))
+        .filter_map(|index| raft.log().term_at(raft_kv_protocol::id::Index(index)))
         .map(|term| term.to_string())
         .collect();
     format!(

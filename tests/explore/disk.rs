@@ -3,8 +3,8 @@
 
 use crate::chain::ChainId;
 use crate::violation::{Check, violation};
-use raft_kv_core::id::{Index, WriteSeq};
-use raft_kv_core::raft::{Entry, HardState, SnapshotMeta, SnapshotWrite, WriteBatch};
+use raft_kv_consensus::{Entry, HardState, SnapshotMeta, SnapshotWrite, WriteBatch};
+use raft_kv_protocol::id::{Index, WriteSeq};
 use std::collections::VecDeque;
 
 /// A snapshot's metadata and state. The state machine's state is modelled as the log prefix itself.

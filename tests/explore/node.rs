@@ -8,13 +8,13 @@ use crate::disk::{Disk, PendingWrite, StoredSnapshot};
 use crate::fingerprint::Origin;
 use crate::node::checks::PriorState;
 use crate::violation::{Check, violation};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{Incarnation, Index, NodeId, WriteSeq};
-use raft_kv_core::raft::{
-    self, Change, Chunk, Config, ConfirmedRead, Durable, Envelope, Event, Goal, Hint, Member, Raft,
-    Role,
+use raft_kv_consensus::{
+    self as raft, Change, Chunk, Config, ConfirmedRead, Durable, Envelope, Event, Goal, Hint,
+    Member, Raft, Role,
 };
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{Incarnation, Index, NodeId, WriteSeq};
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 /// Both the heartbeat interval and the election timeout. A leader steps down after two heartbeats

@@ -8,7 +8,7 @@ use crate::node::Input;
 use crate::space::Space;
 use crate::steps::Step;
 use crate::violation::{Check, Violation};
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::fmt;

@@ -8,7 +8,7 @@ use crate::chain::{ChainId, Chains};
 use crate::fingerprint::{Origin, Permutation, combine, fingerprint, mix};
 use crate::node::{Effects, Handling, Input, Node, Packet, PacketId};
 use crate::violation::{Check, violation};
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -163,7 +163,7 @@ impl Space {
         }
         let outcome = self.execute(state, input, handling).map(|(node, effects)| {
             let read =
-                |read: &raft_kv_core::raft::ConfirmedRead| (read.token as u8, read.index.0 as u8);
+                |read: &raft_kv_consensus::ConfirmedRead| (read.token as u8, read.index.0 as u8);
             Rc::new(Move {
                 to: self.add_node(node),
                 reads: effects.reads.iter().map(read).collect(),

@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::node::{Handling, Input, PacketId};
 use crate::space::Space;
 use crate::violation::Check;
-use raft_kv_core::id::{NodeId, Term};
+use raft_kv_protocol::id::{NodeId, Term};
 
 /// One input to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,15 +6,15 @@ use crate::samples::{
     responses,
 };
 use crate::{flip_every_bit, golden, hex};
-use raft_kv_core::announcement::{ForeignNode, LastWrite, Relation};
-use raft_kv_core::api::{DEPTH_MAX, ELEMENTS_MAX};
-use raft_kv_core::link::PeerFrame;
-use raft_kv_core::raft::{Configuration, NotReady};
-use raft_kv_core::replica::PeerBody;
-use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::wire::{
-    DecodeError, Frame, HANDSHAKE_VERSION, Packet, Part, VERSION, VERSION_MIN, is_handshake,
+use raft_kv_consensus::{Configuration, NotReady};
+use raft_kv_protocol::announcement::{ForeignNode, LastWrite, Relation};
+use raft_kv_protocol::api::{DEPTH_MAX, ELEMENTS_MAX};
+use raft_kv_protocol::request::{Reply, Request};
+use raft_kv_protocol::wire::{
+    DecodeError, Frame, HANDSHAKE_VERSION, VERSION, VERSION_MIN, is_handshake,
 };
+use raft_kv_replica::PeerBody;
+use raft_kv_replica::link::{Packet, Part, PeerFrame};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 
@@ -31,8 +31,7 @@ fn binary_frames_match_the_golden_file() {
     golden("frames.golden", &samples.collect::<Vec<_>>());
 }
 
-/// These are not among the shared samples, which must also round-trip in JSON. A request's keys
-/// cannot, and peers never send JSON.
+/// The types inside these messages are private, so they are built from JSON.
 #[test]
 fn repair_frames_match_the_golden_file() {
     let request = r#"{"Request":{"number":3,"applied":901,
@@ -42,8 +41,8 @@ fn repair_frames_match_the_golden_file() {
         let body = PeerBody::Repair(serde_json::from_str(json).expect("it is valid"));
         let parts = vec![Part::Message(body)];
         let packet = Packet { position: 300, acknowledged: 20, wants_acknowledgement: true, parts };
-        let frame = Frame::Peer(packet);
-        assert_eq!(Frame::decode(&frame.encode()).as_ref(), Ok(&frame), "{name}");
+        let frame = PeerFrame::Packet(packet);
+        assert_eq!(PeerFrame::decode(&frame.encode()).as_ref(), Ok(&frame), "{name}");
         (format!("peer repair {name}"), hex(&frame.encode()))
     });
     golden("repair.golden", &samples);

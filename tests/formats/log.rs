@@ -6,10 +6,10 @@ use crate::run::{INCARNATION, NODE, Run, run, runs};
 use crate::samples::configuration;
 use crate::writes::{entry, snapshot};
 use crate::{flip_every_bit, golden, hex};
-use raft_kv_core::id::Index;
-use raft_kv_core::wal::{
+use raft_kv_log::wal::{
     DiskWrite, Op, Owner, ReplayError, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, replay,
 };
+use raft_kv_protocol::id::Index;
 
 /// The size of a segment header.
 pub(crate) const HEADER: usize = SEGMENT_HEADER_BYTES as usize;

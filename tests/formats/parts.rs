@@ -1,8 +1,8 @@
 //! Encodes the parts of a snapshot by hand, so that tests can build snapshots that no store writes.
 
 use crate::samples::meta;
-use raft_kv_core::api::{Outcome, Settings};
-use raft_kv_core::id::Revision;
+use raft_kv_protocol::api::{Outcome, Settings};
+use raft_kv_protocol::id::Revision;
 
 /// A version of a key. A delete has no value.
 #[derive(Clone, Default)]

@@ -3,9 +3,9 @@
 use crate::disk::Disk;
 use crate::samples::configuration;
 use crate::writes::writes;
-use raft_kv_core::id::{Incarnation, NodeId};
-use raft_kv_core::raft::Durable;
-use raft_kv_core::wal::{DiskWrite, Op, Snapshot, Wal};
+use raft_kv_consensus::Durable;
+use raft_kv_log::wal::{DiskWrite, Op, Snapshot, Wal};
+use raft_kv_protocol::id::{Incarnation, NodeId};
 
 /// The owner of the WAL.
 pub(crate) const NODE: NodeId = NodeId(1);
@@ -62,7 +62,7 @@ fn apply((durable, newest): &mut (Durable, Option<Snapshot>), write: &DiskWrite)
     durable.hard_state = write.hard_state.unwrap_or(durable.hard_state);
     let base = |durable: &Durable| durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
     let received =
-        write.received.first().map(|(_, file)| raft_kv_core::wal::snapshot::decode(file).unwrap());
+        write.received.first().map(|(_, file)| raft_kv_log::wal::snapshot::decode(file).unwrap());
     if let Some(snapshot) = write.snapshot.as_deref().or(received.as_ref()) {
         let covered = (snapshot.meta.last.index.0 - base(durable)) as usize;
         if write.installed.is_some() {

@@ -5,9 +5,9 @@ use crate::flip_every_bit;
 use crate::log::{HEADER, record};
 use crate::run::{INCARNATION, NODE, run, runs};
 use crate::writes::entry;
-use raft_kv_core::id::{Index, Term};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::wal::{DiskWrite, Op, ReplayError, SegmentHeader};
+use raft_kv_consensus::HardState;
+use raft_kv_log::wal::{DiskWrite, Op, ReplayError, SegmentHeader};
+use raft_kv_protocol::id::{Index, Term};
 use std::collections::BTreeMap;
 
 #[test]

@@ -1,12 +1,12 @@
 //! An in-memory model of a data directory, and of the file operations on it.
 
 use crate::cluster::DurableState;
-use raft_kv_core::config::ValueLimits;
-use raft_kv_core::files::MemoryDirectory;
-use raft_kv_core::id::EntryId;
-use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::wal::snapshot::Decoder;
-use raft_kv_core::wal::{Replayed, Snapshot, Tail, replay};
+use raft_kv_consensus::SnapshotMeta;
+use raft_kv_log::wal::snapshot::Decoder;
+use raft_kv_log::wal::{Replayed, Snapshot, Tail, replay};
+use raft_kv_protocol::config::ValueLimits;
+use raft_kv_protocol::id::EntryId;
+use raft_kv_store::files::MemoryDirectory;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 use crate::cluster;
 use crate::directory::{Directory, Name, SALT};
 use crate::recording::OWNER;
-use raft_kv_core::raft::Durable;
-use raft_kv_core::wal::SEGMENT_BYTES;
+use raft_kv_consensus::Durable;
+use raft_kv_log::wal::SEGMENT_BYTES;
 use raft_kv_server::testing::{self, Content, Identity, Origin, RecoveryError, StoredSnapshot};
 use std::fs::{self, File};
 use std::path::Path;

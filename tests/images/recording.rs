@@ -1,18 +1,18 @@
 //! Records the file operations that a node's writes cause, and the state that recovery must return
 //! after each WAL record.
 //!
-//! The operations mirror `native/server/src/storage/log/writer.rs`: a local snapshot is stored in
+//! The operations mirror `native/disk/src/log/writer.rs`: a local snapshot is stored in
 //! the background and referenced by a later record, a batch of writes shares one fsync, and
 //! obsolete files are retired after that fsync.
 
 use crate::cluster::{DurableState, apply};
 use crate::directory::{Directory, FileId, Name, SALT, Step};
 use crate::tape::Tape;
-use raft_kv_core::files::MemoryDirectory;
-use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::store::journal::StoreFiles;
-use raft_kv_core::wal::snapshot::Encoder;
-use raft_kv_core::wal::{DiskWrite, Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal};
+use raft_kv_log::wal::snapshot::Encoder;
+use raft_kv_log::wal::{DiskWrite, Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal};
+use raft_kv_protocol::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
+use raft_kv_store::files::MemoryDirectory;
+use raft_kv_store::journal::StoreFiles;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The owner of the WAL.

@@ -212,7 +212,7 @@ fn an_archiver_that_has_fallen_behind_records_the_gap_and_takes_a_full_backup() 
     let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
     block_on(async {
         while client
-            .log(Some(raft_kv_core::id::Index(9)))
+            .log(Some(raft_kv_protocol::id::Index(9)))
             .await
             .is_ok_and(|it| it.segment.is_some() || it.head.index.0 < 9)
         {

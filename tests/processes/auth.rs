@@ -6,16 +6,16 @@ use crate::http::call;
 use crate::load::{block_on, get_request, set_request};
 use futures_util::{SinkExt as _, stream};
 use raft_kv_client::{Client, ClientError, ConnectOptions, Login};
-use raft_kv_core::api::{
-    AuthChange, Condition, KeyRange, Read, Secret, Watch, WatchEvent, WatchRequest, Write,
-};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::id::{LeaseId, NodeId};
-use raft_kv_core::raft::Change;
-use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::wire::{Credentials, Frame};
+use raft_kv_consensus::Change;
 use raft_kv_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use raft_kv_etcd_api::{etcdserverpb as pb, v3electionpb, v3lockpb};
+use raft_kv_protocol::api::{
+    AuthChange, Condition, KeyRange, Read, Secret, Watch, WatchEvent, WatchRequest, Write,
+};
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::id::{LeaseId, NodeId};
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_protocol::wire::{Credentials, Frame};
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use tokio::time::timeout;

@@ -6,7 +6,7 @@ use crate::limits::start_with_memory;
 use crate::load::{block_on, set};
 use crate::monitoring::metric;
 use raft_kv_client::Client;
-use raft_kv_core::api::Point;
+use raft_kv_protocol::api::Point;
 
 /// With this little memory, a node writes a checkpoint after about 22 MiB of log.
 const MEMORY_KIB: u64 = 256 << 10;

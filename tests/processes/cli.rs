@@ -2,9 +2,8 @@
 
 use crate::fake::{Action, FakeNode, reject};
 use crate::harness::{Cluster, CommandOutput, cli_command, is_committed};
-use raft_kv_core::error::Error;
-use raft_kv_core::error::Limit;
-use raft_kv_core::id::ClusterId;
+use raft_kv_protocol::error::{Error, Limit};
+use raft_kv_protocol::id::ClusterId;
 use serde_json::{Value, json};
 use std::ffi::OsStr;
 use std::fs::File;

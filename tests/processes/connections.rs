@@ -6,13 +6,13 @@ use crate::load::block_on;
 use futures_util::future::{Either, join_all};
 use futures_util::{SinkExt, StreamExt};
 use raft_kv_client::CLIENT_PATH;
-use raft_kv_core::api::CLUSTER_VERSION_MAX;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
-use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId};
-use raft_kv_core::link::{Lane, Packet, Part, PeerFrame, Prefix};
-use raft_kv_core::request::Request;
-use raft_kv_core::wire::{Frame, Hello, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max};
+use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::REQUEST_BYTES_DEFAULT;
+use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, StartId};
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::wire::{Frame, Hello, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max};
+use raft_kv_replica::link::{Lane, Packet, Part, PeerFrame, Prefix};
 use raft_kv_server::testing::PEER_PATH;
 use rustix::process::Signal;
 use std::future::ready;
@@ -471,7 +471,7 @@ pub(crate) async fn connect_client(address: &str) -> Socket {
 }
 
 /// The next message that is not a ping or a pong; `None` if the connection ended.
-async fn next_message(socket: &mut Socket) -> Option<Message> {
+pub(crate) async fn next_message(socket: &mut Socket) -> Option<Message> {
     loop {
         match socket.next().await {
             Some(Ok(Message::Ping(_) | Message::Pong(_))) => {}

@@ -1,10 +1,10 @@
 //! A scripted fake node, for behaviour that real nodes show rarely or never.
 
-use raft_kv_core::api::{OpResult, Receipt, TxnResult};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Revision, Term};
-use raft_kv_core::request::{Reply, Request, Response};
-use raft_kv_core::wire::{Frame, Hello, VERSION, Welcome};
+use raft_kv_protocol::api::{OpResult, Receipt, TxnResult};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{ClusterId, Incarnation, Index, NodeId, Revision, Term};
+use raft_kv_protocol::request::{Reply, Request, Response};
+use raft_kv_protocol::wire::{Frame, Hello, VERSION, Welcome};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use tokio_tungstenite::tungstenite::{self, Message, WebSocket};

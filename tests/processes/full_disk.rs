@@ -3,8 +3,8 @@
 use crate::harness::{Cluster, Node, WAIT_TIMEOUT, cli_command, skipped, wait_until};
 use crate::load::{Load, block_on, set};
 use raft_kv_client::{Client, ClientError};
-use raft_kv_core::error::Error;
 use raft_kv_launcher::binary;
+use raft_kv_protocol::error::Error;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use std::fs::{self, File};

@@ -1,7 +1,7 @@
 //! Wiped, corrupt, rolled-back and duplicated data directories. A node that lost state never acts
 //! as its old incarnation. It rejoins as a new one and catches up from the leader automatically.
 
-use crate::connections::{greet_as_peer, next_frame, peer_id, start_of};
+use crate::connections::{greet_as_peer, next_message, peer_id, start_of};
 use crate::files::{copy, files, flip_a_bit, segments, write_a_few};
 use crate::harness::{Cluster, CommandOutput, is_committed, join_command, wait_until};
 use crate::http::call;
@@ -9,9 +9,8 @@ use crate::load::{Load, block_on, write_enough_for_snapshot};
 use crate::membership::start_joining;
 use crate::startup::assert_startup_error;
 use futures_util::SinkExt;
-use raft_kv_core::id::{ClusterId, Incarnation};
-use raft_kv_core::link::{Packet, PeerFrame};
-use raft_kv_core::wire::Frame;
+use raft_kv_protocol::id::{ClusterId, Incarnation};
+use raft_kv_replica::link::{Packet, PeerFrame};
 use raft_kv_server::testing::Identity;
 use std::fs;
 use std::sync::Arc;
@@ -404,7 +403,7 @@ impl DuplicateNode {
                     let mut socket = greet_as_peer(cluster_id, &address, peer_id(2, id)).await;
                     let start = start_of(peer_id(2, id));
                     socket.send(packet(vec![start])).await.unwrap();
-                    let offer = socket.next().await.unwrap().unwrap().into_data();
+                    let offer = next_message(&mut socket).await.unwrap().into_data();
                     assert!(matches!(PeerFrame::decode(&offer), Ok(PeerFrame::Packet(_))));
                     sockets.push(socket);
                 }

@@ -3,10 +3,10 @@
 use crate::harness::{WAIT_TIMEOUT, wait_until};
 use futures_util::future::join_all;
 use raft_kv_client::{Client, ClientError};
-use raft_kv_core::api::{Condition, Read, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::request::{Consistency, Reply, Request};
+use raft_kv_protocol::api::{Condition, Read, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::request::{Consistency, Reply, Request};
 use raft_kv_sim::linearizability::{Call, Operation, Outcome, check};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -2,8 +2,8 @@
 
 use crate::harness::{Cluster, CommandOutput, cli_command, join_command, wait_until};
 use crate::load::{Load, block_on, write_enough_for_snapshot};
-use raft_kv_core::config::Timing;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::config::Timing;
+use raft_kv_protocol::id::NodeId;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

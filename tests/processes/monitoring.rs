@@ -4,10 +4,10 @@ use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, wait_until};
 use crate::http::call;
 use crate::load::block_on;
 use raft_kv_client::{ConnectOptions, Monitor};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Event;
-use raft_kv_core::telemetry::bundle::Bundle;
-use raft_kv_core::telemetry::node_history::{Cursor, NodeEvent, NodeHistory};
+use raft_kv_consensus::Event;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::telemetry::bundle::Bundle;
+use raft_kv_protocol::telemetry::node_history::{Cursor, NodeEvent, NodeHistory};
 use serde_json::Value;
 use std::fs;
 

@@ -7,12 +7,12 @@ use crate::load::block_on;
 use futures_util::SinkExt as _;
 use raft_kv_cli::load::leader::Leader;
 use raft_kv_client::{ClientError, ConnectOptions, Connection, Error, Login, Monitor, Secret};
-use raft_kv_core::api::Read;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::request::Request;
-use raft_kv_core::telemetry::bundle::Bundle;
-use raft_kv_core::wire::{Credentials, Frame};
 use raft_kv_net::websocket::{self, Encoding, next_frame};
+use raft_kv_protocol::api::Read;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::telemetry::bundle::Bundle;
+use raft_kv_protocol::wire::{Credentials, Frame};
 use serde_json::{Value, json};
 use std::fs;
 

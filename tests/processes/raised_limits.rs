@@ -3,10 +3,10 @@
 use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::load::block_on;
 use raft_kv_client::{Client, ClientError};
-use raft_kv_core::api::{KeyRange, Op, Put, Txn, Watch};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::wal::SEGMENT_BYTES;
+use raft_kv_log::wal::SEGMENT_BYTES;
+use raft_kv_protocol::api::{KeyRange, Op, Put, Txn, Watch};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
 
 fn client(cluster: &Cluster, id: u64) -> Client {
     Client::new(vec![cluster.address(id).to_owned()], WAIT_TIMEOUT)

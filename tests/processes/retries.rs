@@ -4,10 +4,10 @@ use crate::fake::{Action, CLUSTER, COMMIT_INDEX, FakeNode, put_reply, reject, wr
 use crate::harness::Cluster;
 use crate::load::{block_on, get_request, set, set_request};
 use raft_kv_client::{Client, ClientError};
-use raft_kv_core::api::{Condition, Item, Session};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{ClientId, ClusterId, Index, NodeId, Revision, Sequence};
-use raft_kv_core::request::{Reply, Request};
+use raft_kv_protocol::api::{Condition, Item, Session};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{ClientId, ClusterId, Index, NodeId, Revision, Sequence};
+use raft_kv_protocol::request::{Reply, Request};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 

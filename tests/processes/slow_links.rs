@@ -3,7 +3,7 @@
 use crate::harness::Cluster;
 use crate::load::block_on;
 use raft_kv_client::Client;
-use raft_kv_core::api::{Condition, RangeResult, Read, Write};
+use raft_kv_protocol::api::{Condition, RangeResult, Read, Write};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -3,8 +3,8 @@
 use crate::fake::FakeNode;
 use crate::files::{contents, flip_a_bit, segments, write_a_few};
 use crate::harness::{Cluster, CommandOutput, join_command, node_command, wait_until};
-use raft_kv_core::error::Error;
-use raft_kv_core::wire::VERSION;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::wire::VERSION;
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::fs;
 use std::io::{self, PipeWriter, Write as _};

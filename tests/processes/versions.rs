@@ -5,7 +5,7 @@ use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, wait_until};
 use crate::http::call_json;
 use crate::load::Load;
-use raft_kv_core::api::CLUSTER_VERSION_MAX;
+use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
 use serde_json::Value;
 use std::process::Command;
 

@@ -5,14 +5,14 @@ use crate::harness::{Cluster, WAIT_TIMEOUT, http, wait_until};
 use crate::http::{call, call_json};
 use crate::load::block_on;
 use futures_util::SinkExt;
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Delete, KeyRange, Op, Range, Read, Watch, WatchEvent, WatchRequest, Write,
 };
-use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::{Consistency, Request, Response};
-use raft_kv_core::wire::{Frame, client_frame_bytes_max};
+use raft_kv_protocol::config::REQUEST_BYTES_DEFAULT;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Consistency, Request, Response};
+use raft_kv_protocol::wire::{Frame, client_frame_bytes_max};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Lines};
 use tokio_tungstenite::tungstenite::Message;

@@ -6,13 +6,13 @@ use crate::edit::{edit, rest};
 use crate::heap::peak_of;
 use crate::tape::Tape;
 use crate::{samples, snapshots};
-use raft_kv_core::api::{Moment, Point, Segment};
-use raft_kv_core::archive::{Replay, decode_segment, encode_segment};
-use raft_kv_core::id::{Index, Revision, Term};
-use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::time::UnixTime;
-use raft_kv_core::wal::Snapshot;
-use raft_kv_core::wal::snapshot::{decode, encode};
+use raft_kv_consensus::{Entry, Payload};
+use raft_kv_log::archive::{Replay, decode_segment, encode_segment};
+use raft_kv_log::wal::Snapshot;
+use raft_kv_log::wal::snapshot::{decode, encode};
+use raft_kv_protocol::api::{Moment, Point, Segment};
+use raft_kv_protocol::id::{Index, Revision, Term};
+use raft_kv_protocol::time::UnixTime;
 
 /// The memory that decoding one of these small segments may take.
 const BYTES_MAX: usize = 2 << 20;
@@ -47,7 +47,7 @@ fn mutated_segment(tape: &mut Tape) -> Vec<u8> {
         let payload = Payload::Command(command(tape).encode());
         entries.push(Entry { term: Term(9), time: time(index), payload });
     }
-    let mut encoded = Segment { entries, end: Point::default() }.encode();
+    let mut encoded = encode_segment(&Segment { entries, end: Point::default() });
     (0..tape.below(4)).for_each(|_| edit(&mut encoded, tape));
     encoded
 }

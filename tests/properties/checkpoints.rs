@@ -12,13 +12,13 @@ use crate::edit::edit;
 use crate::heap::peak_of;
 use crate::samples;
 use crate::tape::Tape;
-use raft_kv_core::api::{ChangeQuery, KeyRange, Read};
-use raft_kv_core::config::{Limits, ValueLimits};
-use raft_kv_core::files::MemoryDirectory;
-use raft_kv_core::id::Index;
-use raft_kv_core::store::{Store, WorkBudget};
-use raft_kv_core::wal::Snapshot;
-use raft_kv_core::wal::snapshot::{Decoder, Encoder, Receiver, encode};
+use raft_kv_log::wal::Snapshot;
+use raft_kv_log::wal::snapshot::{Decoder, Encoder, Receiver, encode};
+use raft_kv_protocol::api::{ChangeQuery, KeyRange, Read};
+use raft_kv_protocol::config::{Limits, ValueLimits};
+use raft_kv_protocol::id::Index;
+use raft_kv_store::files::MemoryDirectory;
+use raft_kv_store::{Store, WorkBudget};
 use std::time::Duration;
 
 /// So small that a few commands fill several blocks and files.

@@ -4,16 +4,16 @@
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
-use raft_kv_core::api::{
+use raft_kv_log::wal::snapshot::{decode, encode};
+use raft_kv_protocol::api::{
     ChangeQuery, Command, Compare, Condition, DEPTH_MAX, Delete, KeyRange, Moment, Op, Outcome,
     Put, Range, Read, Relation, Session, Settings, SortBy, Target, Txn, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use raft_kv_core::store::{Store, WorkBudget};
-use raft_kv_core::time::{ClusterTime, UnixTime};
-use raft_kv_core::wal::snapshot::{decode, encode};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use raft_kv_protocol::time::{ClusterTime, UnixTime};
+use raft_kv_store::{Store, WorkBudget};
 
 /// The most commands in one check, because each is followed by work on the whole store.
 const COMMANDS_MAX: u64 = 64;

@@ -5,11 +5,11 @@ use crate::heap::peak_of;
 use crate::tape::Tape;
 use crate::{samples, snapshots};
 use raft_kv_backup::{Backup, Format, Source, file};
-use raft_kv_core::api::Secret;
-use raft_kv_core::id::{ClusterId, Revision};
-use raft_kv_core::store::Store;
-use raft_kv_core::store::auth::migration::AuthTables;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_log::wal::Snapshot;
+use raft_kv_protocol::api::Secret;
+use raft_kv_protocol::id::{ClusterId, Revision};
+use raft_kv_store::Store;
+use raft_kv_store::auth::migration::AuthTables;
 
 /// It has a branch, inline buckets, and nodes of several pages.
 const REAL: &[u8] = include_bytes!("../../native/backup/src/format/etcd/fixtures/etcd-3.5.db");

@@ -5,8 +5,8 @@ use crate::edit::{edit, rest};
 use crate::heap::peak_of;
 use crate::samples;
 use crate::tape::Tape;
-use raft_kv_core::link::PeerFrame;
-use raft_kv_core::wire::Frame;
+use raft_kv_protocol::wire::Frame;
+use raft_kv_replica::link::PeerFrame;
 
 /// The memory a decoder may use per input byte. Entries and envelopes are large in memory but can
 /// be tiny on the wire.

@@ -4,19 +4,19 @@
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
-use raft_kv_core::config::{Limits, Timing};
-use raft_kv_core::fair::Flow;
-use raft_kv_core::fencing::Fence;
-use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
-use raft_kv_core::raft::Member;
-use raft_kv_core::replica::{Config, Input};
-use raft_kv_core::startup::{Directory, Flags};
-use raft_kv_core::wire::{Frame, Hello, VERSION};
+use raft_kv_consensus::Member;
+use raft_kv_protocol::config::{Limits, Timing};
+use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
+use raft_kv_protocol::wire::{Frame, Hello, VERSION};
+use raft_kv_replica::fencing::Fence;
+use raft_kv_replica::startup::{Directory, Flags};
+use raft_kv_replica::{Config, Input};
 use raft_kv_server::testing::{
     Api, Clock, Identity, Inbound, Inbox, Listener, Metrics, Origin, Responder, Server, Settings,
     THREAD_NAME,
 };
 use raft_kv_server::{NodeOptions, Page, Port, Traffic};
+use raft_kv_store::fair::Flow;
 use raft_kv_testbed::Testbed;
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};

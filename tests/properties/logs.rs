@@ -6,13 +6,13 @@ use crate::disk::{CLUSTER, Disk, SALT};
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::raft::{Entry, HardState, Payload, SnapshotMeta};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{
+use raft_kv_consensus::{Entry, HardState, Payload, SnapshotMeta};
+use raft_kv_log::wal::{
     DiskWrite, Op, Owner, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot, Wal, replay,
 };
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId};
+use raft_kv_protocol::time::ClusterTime;
+use raft_kv_store::Store;
 
 const NODE: NodeId = NodeId(1);
 const INCARNATION: Incarnation = Incarnation(0xa1);

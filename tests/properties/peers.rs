@@ -4,11 +4,11 @@
 use crate::cluster::Cluster;
 use crate::edit::edit;
 use crate::tape::Tape;
-use raft_kv_core::id::{Incarnation, Round, StreamId, Term};
-use raft_kv_core::raft::{Body, Message, SnapshotMeta};
-use raft_kv_core::replica::{Envelope, PeerBody};
-use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{Snapshot, snapshot};
+use raft_kv_consensus::{Body, Message, SnapshotMeta};
+use raft_kv_log::wal::{Snapshot, snapshot};
+use raft_kv_protocol::id::{Incarnation, Round, StreamId, Term};
+use raft_kv_protocol::time::ClusterTime;
+use raft_kv_replica::{Envelope, PeerBody};
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;

@@ -6,10 +6,10 @@ use crate::edit::{edit, rest};
 use crate::heap::peak_of;
 use crate::samples;
 use crate::tape::Tape;
-use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::store::Store;
-use raft_kv_core::wal::Snapshot;
-use raft_kv_core::wal::snapshot::{decode, encode};
+use raft_kv_log::wal::Snapshot;
+use raft_kv_log::wal::snapshot::{decode, encode};
+use raft_kv_protocol::id::{Index, Revision};
+use raft_kv_store::Store;
 
 /// The memory the decoder may use per input byte. A map entry is large in memory but can be encoded
 /// in a few bytes.

@@ -1,10 +1,10 @@
 //! Each size, duration, time and key that we print reads back as itself.
 
 use crate::tape::Tape;
-use raft_kv_core::text::{shell, size};
-use raft_kv_core::time::UnixTime;
-use raft_kv_display::{escape, typed};
+use raft_kv_admin::{escape, typed};
 use raft_kv_net::clock::format_time;
+use raft_kv_protocol::text::{shell, size};
+use raft_kv_protocol::time::UnixTime;
 use std::process::Command;
 use std::time::Duration;
 

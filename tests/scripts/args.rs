@@ -1,14 +1,14 @@
 //! Parses the arguments of a script command.
 
-use raft_kv_core::api::{
+use raft_kv_consensus::{Change, Goal};
+use raft_kv_protocol::api::{
     Compare, Condition, Delete, KeyRange, Op, Put, Range, Read, Relation, Session, Target, Txn,
     Watch, WatchRequest, Write,
 };
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{ClientId, Incarnation, Index, LeaseId, NodeId, Revision, Sequence};
-use raft_kv_core::raft::{Change, Goal};
-use raft_kv_core::replica::Envelope;
-use raft_kv_core::request::{Consistency, Request};
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{ClientId, Incarnation, Index, LeaseId, NodeId, Revision, Sequence};
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_replica::Envelope;
 use raft_kv_testbed::member;
 use std::collections::{BTreeMap, VecDeque};
 use std::str::FromStr;

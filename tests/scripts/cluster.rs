@@ -3,18 +3,18 @@
 
 use crate::disk::{Disk, SALT};
 use crate::show;
-use raft_kv_core::api::{CLUSTER_VERSION_MAX, Caller, WatchRequest};
-use raft_kv_core::config::{Limits, Timing};
-use raft_kv_core::fair::{Demand, Flow, Holder};
-use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket};
-use raft_kv_core::raft::{Durable, Entry, Extensions};
-use raft_kv_core::replica::{
+use raft_kv_consensus::{Durable, Entry, Extensions};
+use raft_kv_log::wal::{DiskWrite, LogIndex, LogRange, Op, Replay, Run, Snapshot, Wal};
+use raft_kv_protocol::api::{CLUSTER_VERSION_MAX, Caller, WatchRequest};
+use raft_kv_protocol::config::{Limits, Timing};
+use raft_kv_protocol::id::{EntryId, Incarnation, NodeId, Ticket};
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{
     Config, Dropped, Effects, Envelope, Fetch, Fetched, Input, Job, LogRead, Recall, Replica,
 };
-use raft_kv_core::request::Request;
-use raft_kv_core::store::Accounts;
-use raft_kv_core::time::Instant;
-use raft_kv_core::wal::{DiskWrite, LogIndex, LogRange, Op, Replay, Run, Snapshot, Wal};
+use raft_kv_store::Accounts;
+use raft_kv_store::fair::{Demand, Flow, Holder};
 use raft_kv_testbed::{Node, Storage, Testbed, config};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -3,15 +3,15 @@
 use crate::args::{Args, duration, parse};
 use crate::cluster::Cluster;
 use crate::show;
-use raft_kv_core::api::Caller;
-use raft_kv_core::config::{Limits, Timing};
-use raft_kv_core::fair::Flow;
-use raft_kv_core::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
-use raft_kv_core::raft::{Entry, Extensions, HardState, Payload, Profile};
-use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
-use raft_kv_core::replica::{Envelope, Input, Replica};
-use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::DiskWrite;
+use raft_kv_consensus::{Entry, Extensions, HardState, Payload, Profile};
+use raft_kv_log::wal::DiskWrite;
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::config::{Limits, Timing};
+use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
+use raft_kv_protocol::time::ClusterTime;
+use raft_kv_replica::storage::{DiskCapacity, StorageInput};
+use raft_kv_replica::{Envelope, Input, Replica};
+use raft_kv_store::fair::Flow;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -73,7 +73,8 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let id = args.node()?;
                 cluster.memory.bytes_max = args.named("bytes")?;
                 for holder in std::mem::take(&mut cluster.memory.waiting) {
-                    let refusal = raft_kv_core::error::Error::Overloaded { retry_after_ms: 1_000 };
+                    let refusal =
+                        raft_kv_protocol::error::Error::Overloaded { retry_after_ms: 1_000 };
                     let result = if name == "memory" { Ok(()) } else { Err(refusal) };
                     cluster.step(id, Input::Room { holder, result })?;
                 }

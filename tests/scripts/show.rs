@@ -1,17 +1,17 @@
 //! Formats values for script output, using the core's `Display` implementations where they exist.
 
-use raft_kv_core::api::{
+use raft_kv_consensus::{Change, DiskHealth, Durable, Entry, Log, Member, Payload};
+use raft_kv_log::wal;
+use raft_kv_protocol::api::{
     Command, Condition, Item, KeyRange, KeyWrite, Op, OpResult, Outcome, Read, Receipt,
     ReplicaCount, Target, Txn, TxnResult, WatchEvent, WatchResponse, Write, Written,
 };
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{EntryId, Incarnation, Index, Term};
-use raft_kv_core::raft::{Change, DiskHealth, Durable, Entry, Log, Member, Payload};
-use raft_kv_core::replica::{PeerBody, Replica};
-use raft_kv_core::request::{Applied, Consistency, Reply, Request, Response};
-use raft_kv_core::text::display;
-use raft_kv_core::time::Instant;
-use raft_kv_core::wal;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, Term};
+use raft_kv_protocol::request::{Applied, Consistency, Reply, Request, Response};
+use raft_kv_protocol::text::display;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{PeerBody, Replica};
 
 /// Formats a node's role, term, leader and indexes on one line.
 pub(crate) fn status(replica: &Replica) -> String {

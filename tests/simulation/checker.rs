@@ -15,12 +15,12 @@ mod membership;
 mod store;
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated};
-use raft_kv_core::api::{Command, Condition, Write as StoreWrite};
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
-use raft_kv_core::raft::{AppendResult, Body, Durable, HardState, Progress};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::ClusterTime;
+use raft_kv_consensus::{AppendResult, Body, Durable, HardState, Progress};
+use raft_kv_protocol::api::{Command, Condition, Write as StoreWrite};
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
+use raft_kv_protocol::time::ClusterTime;
 use raft_kv_sim::checker::Property;
+use raft_kv_store::Store;
 
 #[test]
 fn two_leaders_in_one_term_are_detected() {

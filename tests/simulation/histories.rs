@@ -1,7 +1,7 @@
 //! Tests of both linearizability checkers, the search and the certificate. They must accept real
 //! histories and reject mutated ones.
 
-use raft_kv_core::id::Revision;
+use raft_kv_protocol::id::Revision;
 use raft_kv_sim::linearizability::certificate::{Effect, certify};
 use raft_kv_sim::linearizability::{Call, Operation, Outcome, check};
 use raft_kv_sim::{Options, Sim};

@@ -1,8 +1,8 @@
 //! Plays every challenge's solution, and runs that must not count as one.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_kv_core::raft::Extensions;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Extensions;
+use raft_kv_protocol::time::Instant;
 use raft_web::sandbox::challenge::{ALL, Attempt, Challenge, Verdict, file};
 use raft_web::simulation::link::Link;
 use raft_web::simulation::recipe::{Cluster, Recipe, Timing, parse_command};

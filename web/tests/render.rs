@@ -1,8 +1,8 @@
 //! The markup of the stage and the logs, for real runs of the simulator.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;
 use raft_web::render::stage::{self, MessageMode, StageFrame, StageOptions};
 use raft_web::render::vnode::{VNode, points};

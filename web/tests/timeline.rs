@@ -1,8 +1,8 @@
 //! The timeline, for real runs of the simulator.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::options::{FaultOptions, TargetedFaults, WorkloadOptions};
 use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options};

@@ -1,7 +1,7 @@
 //! The what-if bugs. Most of these tests need `--cfg injected_bugs`; run them with
 //! `cargo xtask verify injected-bugs`.
 
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use raft_web::simulation::bugs;
 use raft_web::simulation::demos::Demo;
 use raft_web::simulation::recipe::Recipe;
@@ -41,8 +41,8 @@ fn correct_code_passes_every_check_in_every_demo() {
 #[cfg(injected_bugs)]
 mod injected {
     use super::*;
-    use raft_kv_core::injected::{Bug, inject};
-    use raft_kv_core::raft::Extensions;
+    use raft_kv_consensus::Extensions;
+    use raft_kv_consensus::internal::injected::{Bug, inject};
     use raft_kv_sim::scenario::{Failure, Scenario};
     use raft_kv_sim::{HarmKind, Property, linearizability};
     use raft_web::render;

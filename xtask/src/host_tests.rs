@@ -80,7 +80,7 @@ fn check_that_the_build_is_shared() -> Result {
         if let Some(file) = libraries(build)?.iter().find(|file| !shared.contains(file)) {
             return Err(format!(
                 "`{line}` builds {file}, which the tests do not use; see the comments in \
-                 core/Cargo.toml and on the profiles in Cargo.toml"
+                 core/protocol/Cargo.toml and on the profiles in Cargo.toml"
             ));
         }
     }

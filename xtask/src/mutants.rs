@@ -20,8 +20,8 @@ than 85 % of all mutants are caught. Installs cargo-mutants into target/tools. T
 logs are in target/mutants/mutants.out.
 
   cargo xtask mutants                   everything: many hours on two cores
-  cargo xtask mutants core/src/wal      one module with its submodules
-  cargo xtask mutants core/src/wal.rs   one file
+  cargo xtask mutants core/log/src/wal      one module with its submodules
+  cargo xtask mutants core/log/src/wal.rs   one file
   cargo xtask mutants --sample 50 7     50 mutants, drawn at random with seed 7
   cargo xtask mutants --again           only earlier survivors and new mutants
   cargo xtask mutants --slice           the quorum arithmetic: two minutes
@@ -41,13 +41,13 @@ const UNVIABLE: &str = "unviable.txt";
 
 /// The modules that are mutated by default, with their submodules.
 const MODULES: [&str; 7] = [
-    "core/src/api",
-    "core/src/values",
-    "core/src/store",
+    "core/protocol/src/api",
+    "core/store/src/values",
+    "core/store/src/store",
     "consensus/src",
-    "core/src/replica",
-    "core/src/client",
-    "core/src/wal",
+    "core/replica/src/replica",
+    "core/protocol/src/client",
+    "core/log/src/wal",
 ];
 
 /// A set of tests to run against mutants.

@@ -8,7 +8,7 @@ use std::path::{self, Path, PathBuf};
 use std::process::Command;
 
 /// The file that defines the highest cluster version, and the start of that definition.
-const VERSION_FILE: &str = "core/src/api/command.rs";
+const VERSION_FILE: &str = "core/protocol/src/api/command.rs";
 const DEFINITION: &str = "pub const CLUSTER_VERSION_MAX: u32 = ";
 
 pub(crate) fn run() -> Result {

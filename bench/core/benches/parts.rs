@@ -3,17 +3,17 @@
 
 use divan::counter::{BytesCount, ItemsCount};
 use divan::{Bencher, black_box};
-use raft_kv_core::api::{Command, Condition, Read};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
-use raft_kv_core::raft::{Configuration, Entry, Payload, SnapshotMeta};
-use raft_kv_core::store::{Store, WorkBudget};
-use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Wal, replay, snapshot};
-use raft_kv_core::wire::Frame;
+use raft_kv_consensus::{Configuration, Entry, Payload, SnapshotMeta};
 use raft_kv_core_bench::requests::{gets, puts};
 use raft_kv_core_bench::{Cluster, Scale};
+use raft_kv_log::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Wal, replay, snapshot};
+use raft_kv_protocol::api::{Command, Condition, Read};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{ClusterId, EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
+use raft_kv_protocol::time::ClusterTime;
+use raft_kv_protocol::wire::Frame;
+use raft_kv_store::{Store, WorkBudget};
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
@@ -64,7 +64,7 @@ fn decode_request(bencher: Bencher) {
 fn command(number: u64) -> Command {
     let key = format!("key-{:012}", number * 7_919 % KEYS).into();
     let value = Bytes::from(vec![1; VALUE_BYTES]);
-    let write = raft_kv_core::api::Write::set(key, value, Condition::Any);
+    let write = raft_kv_protocol::api::Write::set(key, value, Condition::Any);
     Command::new(None, write)
 }
 

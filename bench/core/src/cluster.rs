@@ -2,17 +2,17 @@
 
 use crate::disk::Traffic;
 use crate::node::{Node, Scale};
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     CLUSTER_VERSION_MAX, Caller, Watch, WatchEvent, WatchRequest, WatchResponse,
 };
-use raft_kv_core::config::Timing;
-use raft_kv_core::fair::Flow;
-use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::link::{Packet, Part, PeerFrame};
-use raft_kv_core::replica::{Envelope, Input};
-use raft_kv_core::request::{Reply, Request, Response, StoreStatus};
-use raft_kv_core::time::{Instant, UnixTime, micros};
-use raft_kv_core::wire::Frame;
+use raft_kv_protocol::config::Timing;
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::request::{Reply, Request, Response, StoreStatus};
+use raft_kv_protocol::time::{Instant, UnixTime, micros};
+use raft_kv_protocol::wire::Frame;
+use raft_kv_replica::link::{Packet, Part, PeerFrame};
+use raft_kv_replica::{Envelope, Input};
+use raft_kv_store::fair::Flow;
 use std::time::Duration;
 
 /// The time between two batches of requests. It is well within a heartbeat interval.

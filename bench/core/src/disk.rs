@@ -1,12 +1,12 @@
 //! A node's files in memory, with a count of the bytes that pass through them.
 
-use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
-use raft_kv_core::files::{Directory, FileId, FileKind, SharedFile};
-use raft_kv_core::id::ClusterId;
-use raft_kv_core::replica::storage::StorageInput;
-use raft_kv_core::replica::{Config, Input};
-use raft_kv_core::wal::snapshot::Encoder;
-use raft_kv_core::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Snapshot, Wal};
+use raft_kv_log::wal::snapshot::Encoder;
+use raft_kv_log::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Snapshot, Wal};
+use raft_kv_protocol::id::ClusterId;
+use raft_kv_replica::storage::StorageInput;
+use raft_kv_replica::{Config, Input};
+use raft_kv_store::blocks::{Corrupt, NoSpace, ReadAt, Sink};
+use raft_kv_store::files::{Directory, FileId, FileKind, SharedFile};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 

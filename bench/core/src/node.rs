@@ -1,16 +1,16 @@
 //! A replica that is configured as a real node is, with a driver that does all its work at once.
 
 use crate::disk::Disk;
-use raft_kv_core::api::{CLUSTER_VERSION_MAX, WatchResponse};
-use raft_kv_core::config::{Limits, ValueLimits};
-use raft_kv_core::id::{Index, NodeId, Ticket};
-use raft_kv_core::raft::Durable;
-use raft_kv_core::replica::storage::{DiskSpace, StorageInput, StorageTask, Volume};
-use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
-use raft_kv_core::request::Response;
-use raft_kv_core::store::Unlimited;
-use raft_kv_core::store::journal::undo::UndoSettings;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Durable;
+use raft_kv_protocol::api::{CLUSTER_VERSION_MAX, WatchResponse};
+use raft_kv_protocol::config::{Limits, ValueLimits};
+use raft_kv_protocol::id::{Index, NodeId, Ticket};
+use raft_kv_protocol::request::Response;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::storage::{DiskSpace, StorageInput, StorageTask, Volume};
+use raft_kv_replica::{Effects, Envelope, Input, Replica};
+use raft_kv_store::Unlimited;
+use raft_kv_store::journal::undo::UndoSettings;
 use raft_kv_testbed::{config, member};
 use std::time::Duration;
 

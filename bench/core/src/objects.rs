@@ -9,10 +9,10 @@
 use crate::node::UNDO_RETENTION;
 use crate::{Cluster, Meter, Scale, Traffic};
 use raft_kv_bench_data::Values;
-use raft_kv_core::api::{Condition, KeyRange, Op, Put, Range, Read, Txn, Watch, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::{Reply, Request};
+use raft_kv_protocol::api::{Condition, KeyRange, Op, Put, Range, Read, Txn, Watch, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Reply, Request};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Small requests on three nodes: the cost of Raft, the index and the codecs.
 
 use crate::{Cluster, Meter, Scale};
-use raft_kv_core::api::{Condition, KeyRange, Op, Put, Range, Read, Session, Txn, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{ClientId, Index, Revision, Sequence};
-use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::wire::Frame;
+use raft_kv_protocol::api::{Condition, KeyRange, Op, Put, Range, Read, Session, Txn, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{ClientId, Index, Revision, Sequence};
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_protocol::wire::Frame;
 
 /// Requests per batch.
 const CLIENTS: u64 = 64;

@@ -9,7 +9,7 @@
 //! - **Each log has a *timeline* of its own.** A restored cluster starts a new one, and a cluster
 //!   that does not descend from the first is refused.
 //!
-//! [`raft_kv_core::archive`] decides which state belongs to a moment. `docs/formats.md` specifies
+//! [`raft_kv_log::archive`] decides which state belongs to a moment. `docs/formats.md` specifies
 //! the objects. All methods need a tokio runtime.
 
 mod bucket;
@@ -37,9 +37,9 @@ pub use verify::Verified;
 
 use crate::error::{BackupError, ErrorKind};
 use bucket::Bucket;
-use raft_kv_core::api::Lineage;
-use raft_kv_core::id::Incarnation;
-use raft_kv_core::text::shell;
+use raft_kv_protocol::api::Lineage;
+use raft_kv_protocol::id::Incarnation;
+use raft_kv_protocol::text::shell;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! What a backup holds: the state of a cluster at one log entry.
 
-use raft_kv_core::id::{ClusterId, Index, Revision};
-use raft_kv_core::raft::Member;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_consensus::Member;
+use raft_kv_log::wal::Snapshot;
+use raft_kv_protocol::id::{ClusterId, Index, Revision};
 use serde::Serialize;
 use std::fmt;
 use time::OffsetDateTime;

@@ -2,7 +2,7 @@
 
 use raft_kv_client::ClientError;
 #[cfg(feature = "archive")]
-use raft_kv_core::values::CorruptFile;
+use raft_kv_store::values::CorruptFile;
 use std::fmt;
 
 /// Why an operation on a file or an archive has failed. `Display` prints `what happened; what to

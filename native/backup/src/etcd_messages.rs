@@ -1,9 +1,9 @@
 //! Keys and permissions as etcd's protobuf messages, which its snapshots share with its API.
 
-use raft_kv_core::api::{Access, Item, KeyRange, Permission};
-use raft_kv_core::bytes::Bytes;
 use raft_kv_etcd_api::authpb::{self, permission::Type};
 use raft_kv_etcd_api::mvccpb::KeyValue;
+use raft_kv_protocol::api::{Access, Item, KeyRange, Permission};
+use raft_kv_protocol::bytes::Bytes;
 
 /// Copies bytes out of a request, so that the store does not keep the connection's buffer alive.
 #[inline]

@@ -5,7 +5,7 @@ use crate::error::{BackupError, ErrorKind};
 use crate::format::{self, Checksum, Format, FormatError};
 use crate::progress::Progress;
 use crate::scratch::Scratch;
-use raft_kv_core::id::Incarnation;
+use raft_kv_protocol::id::Incarnation;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -6,7 +6,8 @@
 //! ```
 //! use raft_kv_backup::file::{self, PartialBackup};
 //! use raft_kv_backup::{Backup, Format, Progress, Source};
-//! use raft_kv_core::{id::ClusterId, wal::Snapshot};
+//! use raft_kv_protocol::id::ClusterId;
+//! use raft_kv_log::wal::Snapshot;
 //!
 //! let (dir, progress) = (tempfile::tempdir()?, Progress::new(false));
 //! let path = dir.path().join("snapshot.db");

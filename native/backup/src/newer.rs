@@ -4,10 +4,10 @@
 //! elections, ticks and the record of the backup itself add entries too.
 
 use crate::content::Backup;
-use raft_kv_core::id::{ClusterId, Revision};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::format_time;
+use raft_kv_protocol::id::{ClusterId, Revision};
+use raft_kv_protocol::time::UnixTime;
+use raft_kv_store::Store;
 use std::fmt;
 
 /// Describes old data that has writes which a restore's source lacks. `Display` prints a clause.
@@ -94,11 +94,11 @@ impl fmt::Display for LastWrite {
 mod tests {
     use super::*;
     use crate::Source;
-    use raft_kv_core::api::Bump;
-    use raft_kv_core::api::{AuthChange, Caller, Command, Condition, Write};
-    use raft_kv_core::id::{EntryId, Incarnation};
-    use raft_kv_core::time::ClusterTime;
-    use raft_kv_core::wal::Snapshot;
+    use raft_kv_log::wal::Snapshot;
+    use raft_kv_protocol::api::Bump;
+    use raft_kv_protocol::api::{AuthChange, Caller, Command, Condition, Write};
+    use raft_kv_protocol::id::{EntryId, Incarnation};
+    use raft_kv_protocol::time::ClusterTime;
 
     fn set(key: &str) -> Write {
         Write::set(key.into(), "value".into(), Condition::Any)

@@ -38,7 +38,7 @@ impl Progress {
 
     /// Reports that `step` has processed `done` of `total` bytes.
     pub fn bytes(&self, step: &str, done: u64, total: u64) {
-        self.show(step, done, total, raft_kv_core::text::size(total));
+        self.show(step, done, total, raft_kv_protocol::text::size(total));
     }
 
     /// Reports that `step` has processed `done` of `total` items.

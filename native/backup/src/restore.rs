@@ -3,11 +3,11 @@
 use crate::content::Backup;
 use crate::format::Checksum;
 use aws_lc_rs::digest::{Context, SHA256};
-use raft_kv_core::announcement::{Intent, Succession};
-use raft_kv_core::api::Bump;
-use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::raft::{Configuration, Member, SnapshotMeta};
-use raft_kv_core::wal::Snapshot;
+use raft_kv_consensus::{Configuration, Member, SnapshotMeta};
+use raft_kv_log::wal::Snapshot;
+use raft_kv_protocol::announcement::{Intent, Succession};
+use raft_kv_protocol::api::Bump;
+use raft_kv_protocol::id::{ClusterId, NodeId};
 
 /// What each member of a restored cluster starts from.
 #[derive(Clone, Debug)]
@@ -119,7 +119,7 @@ fn addresses<'a>(members: impl IntoIterator<Item = &'a Member>) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::Source;
-    use raft_kv_core::id::Incarnation;
+    use raft_kv_protocol::id::Incarnation;
 
     fn members(list: &str) -> Vec<Member> {
         numbered_members(&Vec::from_iter(list.split(',').map(str::to_owned)))

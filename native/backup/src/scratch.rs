@@ -2,11 +2,11 @@
 //! the keys.
 
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
-use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::files::{Directory, FileId, FileKind, SharedFile};
-use raft_kv_core::store::Store;
 use raft_kv_net::password::random_bytes;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_store::Store;
+use raft_kv_store::blocks::{Corrupt, NoSpace, ReadAt, Sink};
+use raft_kv_store::files::{Directory, FileId, FileKind, SharedFile};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 /// files from several places.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1 << 63);
 
-/// A temporary file for [`Values::spill`](raft_kv_core::values::Values::spill). It has no name, so
+/// A temporary file for [`Values::spill`](raft_kv_store::values::Values::spill). It has no name, so
 /// only this process can read it, and its space returns when the last clone of the store is
 /// dropped, even after a crash. It is encrypted with a key that only this process has, so the
 /// blocks that it leaves on the disk reveal nothing.

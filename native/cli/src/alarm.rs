@@ -4,9 +4,9 @@ use super::error::CliError;
 use super::output::Output;
 use clap::Subcommand;
 use raft_kv_client::Client;
-use raft_kv_core::api::Write;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::{Request, Status};
+use raft_kv_protocol::api::Write;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Request, Status};
 use serde_json::json;
 
 pub(super) const EXAMPLES: &str = "\

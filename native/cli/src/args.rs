@@ -13,7 +13,7 @@ use super::{
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
-use raft_kv_core::id::{LeaseId, NodeId, Revision};
+use raft_kv_protocol::id::{LeaseId, NodeId, Revision};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -5,10 +5,10 @@ use super::output::{Output, escape};
 use super::values::bytes;
 use clap::{Args, Subcommand, ValueEnum};
 use raft_kv_client::{Client, ClientError, Login};
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Access, AuthChange, AuthInfo, AuthQuery, KeyRange, Permission, ROOT, Secret,
 };
-use raft_kv_core::error::{AuthError, Error};
+use raft_kv_protocol::error::{AuthError, Error};
 use serde_json::json;
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -333,7 +333,7 @@ impl NewPassword {
             return Err(CliError::usage("the password is empty; give one, or use --no-password"));
         }
         let text = &*String::from_utf8_lossy(password.expose());
-        if text.trim() != text || !raft_kv_display::escape::first_hidden(text).is_empty() {
+        if text.trim() != text || !raft_kv_admin::escape::first_hidden(text).is_empty() {
             super::output::warn("the password has an invisible character, or a blank at one end");
         }
         Ok(Some(password))

@@ -10,11 +10,11 @@ use raft_kv_backup::archive::{Archive, Event, FollowOptions, Keys, Recipient, Sa
 use raft_kv_backup::file::{PartialBackup, Verified};
 use raft_kv_backup::{BackupError, ErrorKind, Progress};
 use raft_kv_client::{CertificatePaths, Client, ClientError, ConnectOptions};
-use raft_kv_core::api::{BackupRecord, Point};
-use raft_kv_core::error::Error;
-use raft_kv_core::text::size;
 use raft_kv_net::clock::{format_time, wall_time};
 use raft_kv_net::tls::Connector;
+use raft_kv_protocol::api::{BackupRecord, Point};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::text::size;
 use serde_json::json;
 use std::convert::Infallible;
 use std::future::pending;
@@ -72,7 +72,7 @@ pub(super) struct BackupArgs {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let duration = Some(raft_kv_display::typed::duration(text)?).filter(|it| it.as_secs() > 0);
+    let duration = Some(raft_kv_admin::typed::duration(text)?).filter(|it| it.as_secs() > 0);
     duration.ok_or("expected a duration of at least a second, such as 90m or 30d".to_owned())
 }
 

@@ -7,9 +7,9 @@ use crate::load::leader::Leader;
 use crate::load::{self, CLIENTS_PER_CONNECTION, Load, NodeConnection, Operation, Report};
 use clap::Args;
 use raft_kv_client::{Client, ConnectOptions};
-use raft_kv_core::api::{self, Condition, Read};
-use raft_kv_core::request::{Consistency, Request};
 use raft_kv_net::websocket::Encoding;
+use raft_kv_protocol::api::{self, Condition, Read};
+use raft_kv_protocol::request::{Consistency, Request};
 use serde_json::json;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -58,7 +58,7 @@ pub(super) struct Bench {
 }
 
 fn value_bytes(text: &str) -> Result<u64, String> {
-    let bytes = Some(raft_kv_display::typed::size(text)?).filter(|bytes| *bytes <= 1 << 20);
+    let bytes = Some(raft_kv_admin::typed::size(text)?).filter(|bytes| *bytes <= 1 << 20);
     bytes.ok_or("expected a size of at most 1MiB".to_owned())
 }
 

@@ -3,9 +3,9 @@
 use super::shared::{EXIT_USAGE, backup_exit_code};
 use raft_kv_backup::{BackupError, ErrorKind};
 use raft_kv_client::ClientError;
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::request::Reply;
 use raft_kv_net::tls::TlsError;
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::request::Reply;
 use std::io;
 
 /// Why a command failed.

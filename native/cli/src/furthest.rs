@@ -5,9 +5,9 @@
 
 use super::survey::{Contact, Survey};
 use raft_kv_client::{Client, ClientError, Error, Monitor};
-use raft_kv_core::api::Read;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::api::Read;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::Reply;
 
 /// The source of the pages of one read.
 pub(super) struct Furthest<'a> {

@@ -6,21 +6,21 @@ use super::past::{Past, READING, SourceArgs, starts_at};
 use super::shared::MomentArgs;
 use super::values::bytes;
 use clap::{ArgGroup, Args};
+use raft_kv_admin::history::{Row, Rows, detail, revisions};
+use raft_kv_admin::kubernetes;
+use raft_kv_admin::plan::{Filter, Selection, Step};
+use raft_kv_admin::value::Value;
+use raft_kv_admin::value::diff::{self, Mark};
 use raft_kv_backup::Progress;
 use raft_kv_client::{Author, Client, ClientError, Error, Item, KeyRange, Stamp};
-use raft_kv_core::api::{ChangeQuery, KeyHistory, Moment, Read, StampedChange};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::AuthError;
-use raft_kv_core::id::Revision;
-use raft_kv_core::plan::{Filter, Selection, Step};
-use raft_kv_core::request::TxnLimits;
-use raft_kv_core::text::shell;
-use raft_kv_core::time::UnixTime;
-use raft_kv_display::history::{Row, Rows, detail, revisions};
-use raft_kv_display::kubernetes;
-use raft_kv_display::value::Value;
-use raft_kv_display::value::diff::{self, Mark};
 use raft_kv_net::clock::format_time;
+use raft_kv_protocol::api::{ChangeQuery, KeyHistory, Moment, Read, StampedChange};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::AuthError;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::TxnLimits;
+use raft_kv_protocol::text::shell;
+use raft_kv_protocol::time::UnixTime;
 use serde_json::{Value as Json, json};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -483,7 +483,7 @@ fn print_difference(mut step: Step, values: ValueArgs, output: &Output) -> io::R
 }
 
 pub(super) fn key_as_json(key: &Bytes) -> Json {
-    raft_kv_core::text::serialize(key, serde_json::value::Serializer).unwrap_or_default()
+    raft_kv_protocol::text::serialize(key, serde_json::value::Serializer).unwrap_or_default()
 }
 
 /// The revision, the time and the user of the last change, each after a tab, if they are known.

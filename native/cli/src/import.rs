@@ -11,7 +11,7 @@ use etcd::{Etcd, EtcdArgs};
 use raft_kv_backup::file::{PartialBackup, Verified};
 use raft_kv_backup::{Progress, Summary};
 use raft_kv_client::Login;
-use raft_kv_core::text::size;
+use raft_kv_protocol::text::size;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -3,11 +3,11 @@
 use super::error::CliError;
 use super::output::{Output, count_keys, escape, warn};
 use raft_kv_client::{Client, ClientError, Deleted, Scan, Written};
-use raft_kv_core::api::{Condition, KeyRange, Put, Range, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::{Consistency, Reply, Request};
+use raft_kv_protocol::api::{Condition, KeyRange, Put, Range, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Consistency, Reply, Request};
 use serde_json::json;
 
 /// Sets or deletes one key, and reports how many nodes have the write.

@@ -10,11 +10,11 @@ use super::survey::Survey;
 use super::values::node_id;
 use clap::Subcommand;
 use raft_kv_client::{Client, ClientError, ConnectOptions, Monitor};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::{Change, Configuration, Goal, Member, Profile};
-use raft_kv_core::request::{Changed, ClusterIdentity, Reply, Request};
 use raft_kv_net::address::{Address, Addresses};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::raft::{Change, Configuration, Goal, Member, Profile};
+use raft_kv_protocol::request::{Changed, ClusterIdentity, Reply, Request};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -453,7 +453,7 @@ fn final_configuration(configuration: &Configuration) -> Configuration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::id::Incarnation;
+    use raft_kv_protocol::id::Incarnation;
 
     fn member(id: u64) -> Member {
         Member { id: NodeId(id), address: format!("db:{id}"), incarnation: Incarnation(id) }

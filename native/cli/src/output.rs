@@ -3,15 +3,15 @@
 //! Keys, values and names come from other users. Everything that a command prints passes through
 //! here, and has its hidden characters escaped before it reaches a terminal.
 
-pub(super) use raft_kv_core::text::size;
-pub(super) use raft_kv_display::escape::key as escape;
-pub(super) use raft_kv_display::outcome::count_keys;
+pub(super) use raft_kv_admin::escape::key as escape;
+pub(super) use raft_kv_admin::outcome::count_keys;
+pub(super) use raft_kv_protocol::text::size;
 
 use super::error::exit_code;
+use raft_kv_admin::escape;
 use raft_kv_client::ClientError;
-use raft_kv_core::api::{Item, ReplicaCount};
-use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_display::escape;
+use raft_kv_protocol::api::{Item, ReplicaCount};
+use raft_kv_protocol::id::{NodeId, Revision};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal, Write};

@@ -6,18 +6,18 @@ use super::output::warn;
 use super::shared::{ArchiveArgs, EXIT_OTHER};
 use super::survey::Survey;
 use clap::Args;
+use raft_kv_admin::plan::{Goal, Planner, Selection, Step};
 use raft_kv_backup::archive::{Archive, Changes};
 use raft_kv_backup::{ErrorKind, Progress};
 use raft_kv_client::{Client, ClientError, Error, KeyRange};
-use raft_kv_core::api::{ChangePage, ChangeQuery, Lineage, Moment, Range, RangeResult, Read};
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::Revision;
-use raft_kv_core::plan::{Goal, Planner, Selection, Step};
-use raft_kv_core::request::{Reply, Request, Response, Status, TxnLimits};
-use raft_kv_core::store::{Store, WorkBudget};
-use raft_kv_core::text::shell;
-use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::{format_time, wall_time};
+use raft_kv_protocol::api::{ChangePage, ChangeQuery, Lineage, Moment, Range, RangeResult, Read};
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Reply, Request, Response, Status, TxnLimits};
+use raft_kv_protocol::text::shell;
+use raft_kv_protocol::time::UnixTime;
+use raft_kv_store::{Store, WorkBudget};
 
 /// The step that the progress line names.
 pub(super) const READING: &str = "Reading revisions";

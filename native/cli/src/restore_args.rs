@@ -2,10 +2,10 @@
 
 use crate::question::ask;
 use raft_kv_backup::Backup;
-use raft_kv_core::announcement::Intent;
-use raft_kv_core::api::Bump;
-use raft_kv_core::id::{Incarnation, Revision};
-use raft_kv_core::raft::Member;
+use raft_kv_protocol::announcement::Intent;
+use raft_kv_protocol::api::Bump;
+use raft_kv_protocol::id::{Incarnation, Revision};
+use raft_kv_protocol::raft::Member;
 use std::io::{self, IsTerminal as _};
 
 /// The flags that say what a restore means for the cluster that the data came from.

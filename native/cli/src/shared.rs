@@ -1,12 +1,12 @@
 //! What the command lines of `raft-cli` and `raft-kv` have in common.
 
+use raft_kv_admin::{escape, typed};
 use raft_kv_backup::archive::{Archive, Keys};
 use raft_kv_backup::{Backup, BackupError, ErrorKind};
-use raft_kv_core::api::Moment;
-use raft_kv_core::id::{ClusterId, Revision};
-use raft_kv_core::time::UnixTime;
-use raft_kv_display::{escape, typed};
 use raft_kv_net::clock::{format_time, wall_time};
+use raft_kv_protocol::api::Moment;
+use raft_kv_protocol::id::{ClusterId, Revision};
+use raft_kv_protocol::time::UnixTime;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -3,12 +3,12 @@
 use super::error::CliError;
 use super::output::{Output, print, size};
 use super::survey::{Contact, Node, Survey};
+use raft_kv_admin::health::{Health, Level};
+use raft_kv_admin::history;
 use raft_kv_client::ClientError;
-use raft_kv_core::health::{Health, Level};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{Configuration, DiskHealth, RoleName};
-use raft_kv_core::request::{Status, StoreStatus};
-use raft_kv_display::history;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::raft::{Configuration, DiskHealth, RoleName};
+use raft_kv_protocol::request::{Status, StoreStatus};
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::Duration;

@@ -3,10 +3,10 @@
 use super::error::CliError;
 use super::output::{Output, escape, print};
 use super::values::read_text;
+use raft_kv_admin::escape::first_hidden;
 use raft_kv_client::Client;
-use raft_kv_core::api::{Item, Op, OpResult, Txn, TxnResult};
-use raft_kv_core::wire::CLIENT_FRAME_BYTES_CEILING;
-use raft_kv_display::escape::first_hidden;
+use raft_kv_protocol::api::{Item, Op, OpResult, Txn, TxnResult};
+use raft_kv_protocol::wire::CLIENT_FRAME_BYTES_CEILING;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 

@@ -2,11 +2,11 @@
 
 use super::error::CliError;
 use super::shared::{EXIT_OTHER, EXIT_USAGE};
-use raft_kv_core::api::TTL_MAX;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::REQUEST_BYTES_CEILING;
-use raft_kv_core::id::{LeaseId, NodeId, Revision};
-use raft_kv_display::typed;
+use raft_kv_admin::typed;
+use raft_kv_protocol::api::TTL_MAX;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::REQUEST_BYTES_CEILING;
+use raft_kv_protocol::id::{LeaseId, NodeId, Revision};
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::ffi::OsStringExt as _;

@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
-use raft_kv_core::api::{AuthChange, AuthInfo, AuthQuery, Read, Write};
+use raft_kv_protocol::api::{AuthChange, AuthInfo, AuthQuery, Read, Write};
 #[cfg(feature = "passwords")]
 use {crate::Error, crate::Secret, raft_kv_net::password, tokio::task::spawn_blocking};
 

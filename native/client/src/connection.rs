@@ -4,15 +4,15 @@ use crate::error::{ClientError, describe, unreachable};
 use crate::login::Login;
 use crate::options::ConnectOptions;
 use futures_util::SinkExt as _;
-use raft_kv_core::api::Secret;
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::request::{Request, Status};
-use raft_kv_core::wire::{CLIENT_FRAME_BYTES_CEILING, Credentials, Frame, Hello, Welcome};
 use raft_kv_net::tls::{self, Connector, Stream};
 use raft_kv_net::websocket::{
     self, Dialect, Encoding, Socket, next_frame, next_frame_unless_silent,
 };
+use raft_kv_protocol::api::Secret;
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::id::{ClusterId, NodeId};
+use raft_kv_protocol::request::{Request, Status};
+use raft_kv_protocol::wire::{CLIENT_FRAME_BYTES_CEILING, Credentials, Frame, Hello, Welcome};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;

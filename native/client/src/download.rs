@@ -4,11 +4,11 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::{ClientError, describe, unreachable};
 use futures_util::SinkExt;
-use raft_kv_core::api::{BackupRecord, Lineage, LogPage, Point, Read, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::Index;
-use raft_kv_core::wire::Frame;
 use raft_kv_net::websocket::{self, Encoding, next_frame_unless_silent};
+use raft_kv_protocol::api::{BackupRecord, Lineage, LogPage, Point, Read, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::Index;
+use raft_kv_protocol::wire::Frame;
 use std::time::Duration;
 use tokio::time::Instant;
 

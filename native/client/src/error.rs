@@ -1,7 +1,7 @@
 //! The client's errors.
 
-use raft_kv_core::error::Error;
 use raft_kv_net::websocket::ConnectionError;
+use raft_kv_protocol::error::Error;
 use std::fmt;
 
 /// The error of a client request. `Display` prints `what happened; what to do`.

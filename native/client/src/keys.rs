@@ -3,19 +3,19 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Condition, Delete, Item, KeyHistory, KeyRange, Op, OpResult, Put, Range, RangeResult, Read,
     Stamp, Txn, TxnResult, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::{Pages, Probe};
-use raft_kv_core::config::Limits;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::{Pages, Probe};
+use raft_kv_protocol::config::Limits;
 #[cfg(doc)]
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::{Consistency, Request};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Consistency, Request};
 
-pub use raft_kv_core::api::Written;
+pub use raft_kv_protocol::api::Written;
 
 /// The result of deleting a range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,13 +2,13 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
-use raft_kv_core::api::{
+use raft_kv_net::clock::Clock;
+use raft_kv_protocol::api::{
     LeaseInfo, LeaseList, LeasePage, LeaseUsage, Name, OwnedLeases, OwnerFilter, Read, Write,
 };
-use raft_kv_core::client::LeaseTimer;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_net::clock::Clock;
+use raft_kv_protocol::client::LeaseTimer;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{LeaseId, Revision};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;

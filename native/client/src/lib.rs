@@ -21,8 +21,9 @@
 //!
 //! A [`Client`] and its clones share one connection for all their calls, watches and leases. When
 //! its node fails, they move to another: a write takes effect once, and a watch neither loses nor
-//! repeats a change. [`raft_kv_core::client`] makes those decisions; this crate adds sockets and
-//! timers, and needs a tokio runtime. The repository's `examples` directory has complete programs.
+//! repeats a change. [`raft_kv_protocol::client`] makes those decisions; this crate adds sockets
+//! and timers, and needs a tokio runtime. The repository's `examples` directory has complete
+//! programs.
 //!
 //! The feature `passwords` adds the methods that set a password. Logging in does not need it.
 
@@ -53,16 +54,16 @@ pub use lock::{Lock, Observer};
 pub use login::Login;
 pub use monitoring::{Monitor, identify, status, welcome};
 pub use options::ConnectOptions;
-pub use raft_kv_core::api::{
+pub use raft_kv_net::certificates::CertificatePaths;
+pub use raft_kv_net::tls::TlsError;
+pub use raft_kv_protocol::api::{
     AuthChange, AuthInfo, AuthQuery, Author, Compare, Condition, Delete, Item, KeyChange, KeyRange,
     LeaseInfo, LeasePage, LeaseUsage, ListedLease, Op, OpResult, OwnerFilter, OwnerUsage, Put,
     Range, RangeResult, Relation, RevisionBounds, Secret, SortBy, Stamp, Target, Txn, TxnResult,
     Watch,
 };
-pub use raft_kv_core::bytes::Bytes;
-pub use raft_kv_core::error::{AuthError, Error};
-pub use raft_kv_core::id::{LeaseId, Revision};
-pub use raft_kv_core::request::{Consistency, Reply, Request};
-pub use raft_kv_net::certificates::CertificatePaths;
-pub use raft_kv_net::tls::TlsError;
+pub use raft_kv_protocol::bytes::Bytes;
+pub use raft_kv_protocol::error::{AuthError, Error};
+pub use raft_kv_protocol::id::{LeaseId, Revision};
+pub use raft_kv_protocol::request::{Consistency, Reply, Request};
 pub use watch::Watcher;

@@ -1,17 +1,17 @@
-//! Drives the [recipes](raft_kv_core::client::lock) for locks and elections.
+//! Drives the [recipes](raft_kv_protocol::client::lock) for locks and elections.
 
 use crate::client::{Client, random};
 use crate::error::ClientError;
 use crate::lease::Lease;
 use futures_util::future::select_all;
-use raft_kv_core::api::{Compare, Item, RangeResult, Watch};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::Call;
-use raft_kv_core::client::lock::{Acquire, AwaitLoss, Place, Recipe, Release, Step, Tenure};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::Request;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::{Compare, Item, RangeResult, Watch};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::Call;
+use raft_kv_protocol::client::lock::{Acquire, AwaitLoss, Place, Recipe, Release, Step, Tenure};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::Instant;
 
 /// A held lock, or the leadership of an election. It lasts until it is released or its lease ends.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! A client's credentials.
 
-use raft_kv_core::api::{Name, Secret};
+use raft_kv_protocol::api::{Name, Secret};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The credentials with which a client logs in on every new connection. Clones share the token of

@@ -3,16 +3,15 @@
 use crate::connection::Connection;
 use crate::error::{ClientError, unreachable};
 use crate::options::ConnectOptions;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
-use raft_kv_core::request::Reply;
-use raft_kv_core::request::{ClusterIdentity, Request, Status};
-use raft_kv_core::telemetry::ClientUsage;
-use raft_kv_core::telemetry::bundle::{ClockOffset, Diagnostics};
-use raft_kv_core::telemetry::node_history::{Cursor, NodeHistory};
-use raft_kv_core::wire::{Frame, RestoreRefusal, RestoreStep, Welcome};
 use raft_kv_net::clock::wall_time;
 use raft_kv_net::websocket::{Encoding, next_frame};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId};
+use raft_kv_protocol::request::{ClusterIdentity, Reply, Request, Status};
+use raft_kv_protocol::telemetry::ClientUsage;
+use raft_kv_protocol::telemetry::bundle::{ClockOffset, Diagnostics};
+use raft_kv_protocol::telemetry::node_history::{Cursor, NodeHistory};
+use raft_kv_protocol::wire::{Frame, RestoreRefusal, RestoreStep, Welcome};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 

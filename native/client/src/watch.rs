@@ -3,10 +3,10 @@
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::link::Link;
-use raft_kv_core::api::{KeyChange, Watch, WatchEvent};
-use raft_kv_core::client::{Backoff, WatchCursor};
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::Error;
+use raft_kv_protocol::api::{KeyChange, Watch, WatchEvent};
+use raft_kv_protocol::client::{Backoff, WatchCursor};
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};

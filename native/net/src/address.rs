@@ -1,6 +1,6 @@
 //! Parsing and validation of `host:port` addresses in command-line flags.
 
-use raft_kv_core::config::MEMBERS_MAX;
+use raft_kv_protocol::config::MEMBERS_MAX;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;

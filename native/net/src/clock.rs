@@ -1,7 +1,7 @@
 //! The source of the core's [`Instant`]s: a monotonic clock that keeps running while the machine is
 //! suspended. A lease must expire even if its holder sleeps through it.
 
-use raft_kv_core::time::{Instant, UnixTime, micros};
+use raft_kv_protocol::time::{Instant, UnixTime, micros};
 use rustix::time::{ClockId, clock_gettime};
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -3,8 +3,8 @@
 //! blocking thread.
 
 use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version};
-use raft_kv_core::api::Secret;
-use raft_kv_core::error::Error;
+use raft_kv_protocol::api::Secret;
+use raft_kv_protocol::error::Error;
 use std::ops::RangeInclusive;
 
 /// The supported costs of bcrypt. Each step doubles the time. A node hashes one password at a time,

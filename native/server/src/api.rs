@@ -37,12 +37,12 @@ use auth::Authenticator;
 use axum::Router;
 use backup_stream::Backups;
 use methods::Methods;
-use raft_kv_core::api::{Caller, Read, Txn};
-use raft_kv_core::error::Error;
-use raft_kv_core::request::{Consistency, Request, Resources, Response};
-use raft_kv_core::wire::client_frame_bytes_max;
 use raft_kv_net::clock::Clock;
 use raft_kv_net::page::Page;
+use raft_kv_protocol::api::{Caller, Read, Txn};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::request::{Consistency, Request, Resources, Response};
+use raft_kv_protocol::wire::client_frame_bytes_max;
 use std::sync::Arc;
 
 /// An error may quote the request, so it is cut off after this many characters. The charge of every

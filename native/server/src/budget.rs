@@ -15,14 +15,14 @@ pub(crate) use consumers::Tenant;
 
 use crate::memory::Memory;
 use crate::net::limits::{NO_LOGIN, Usage};
-use crate::throttle::Throttle;
 use consumers::{Consumer, Consumers};
 use hashbrown::HashMap;
-use raft_kv_core::error::Error;
-use raft_kv_core::fair::{Flow, Ledger, Share};
-use raft_kv_core::telemetry::ClientUsage;
-use raft_kv_core::time::Instant;
+use raft_kv_disk::throttle::Throttle;
 use raft_kv_net::clock::Clock;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::telemetry::ClientUsage;
+use raft_kv_protocol::time::Instant;
+use raft_kv_store::fair::{Flow, Ledger, Share};
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -301,7 +301,7 @@ pub(crate) mod tests {
     use crate::net::limits::ConnectionLimits;
     use crate::net::limits::tests::connect;
     use futures_util::FutureExt as _;
-    use raft_kv_core::fair::Purpose;
+    use raft_kv_store::fair::Purpose;
 
     /// Opens accounts on different connections, in a budget of 2,400,000 bytes.
     pub(crate) fn accounts<const N: usize>(tenant: Tenant) -> [Account; N] {

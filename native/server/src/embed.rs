@@ -1,10 +1,10 @@
 //! [`Node`]: the handle with which a program starts and stops a node.
 
-use crate::error::NodeError;
 use crate::node;
 use crate::node::control::{Control, Hooks};
 use crate::options::NodeOptions;
 use raft_kv_client::Client;
+use raft_kv_disk::error::NodeError;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;

@@ -35,14 +35,9 @@
 compile_error!("a real node must not be built with `--cfg injected_bugs`");
 
 mod api;
-mod background;
 mod budget;
-mod descriptors;
 mod driver;
 mod embed;
-mod error;
-mod fatal;
-mod identity;
 mod inbox;
 mod memory;
 mod metrics;
@@ -50,36 +45,34 @@ mod net;
 mod node;
 mod options;
 mod settings;
-mod storage;
-mod throttle;
 mod transport;
 mod view;
 
 pub use driver::Console;
 pub use embed::Node;
-pub use error::{NodeError, NodeErrorKind};
 pub use node::control::Hooks;
 pub use options::{
     Admission, BootstrapMode, HostPattern, InitialCluster, Keepalive, NodeOptions, Port, Profile,
     Traffic,
 };
-pub use raft_kv_core::config::{Retention, Timing};
+pub use raft_kv_disk::error::{NodeError, NodeErrorKind};
+pub use raft_kv_disk::system::gauge::{MemoryGauge, MemoryReading};
+pub use raft_kv_disk::system::process::ProcessMemory;
 pub use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
 pub use raft_kv_net::page::{Page, PageFiles};
-pub use storage::system::gauge::{MemoryGauge, MemoryReading};
-pub use storage::system::process::ProcessMemory;
+pub use raft_kv_protocol::config::{Retention, Timing};
 pub use transport::source::{SourceSurvey, survey_source};
 
 /// Reads and prepares data directories from outside a node. These functions block.
 pub mod data_dir {
     pub use crate::options::directory_path::check_path;
-    pub use crate::storage::files::datadir::create_empty;
-    pub use crate::storage::startup::confirmation::confirm;
-    pub use crate::storage::startup::halt::unfence;
-    pub use crate::storage::startup::permission::create as permit_bootstrap;
-    pub use crate::storage::transfer::export::{Salvage, read, salvage};
-    pub use crate::storage::transfer::import::{check_target, create};
-    pub use crate::storage::transfer::replace::{
+    pub use raft_kv_disk::files::datadir::create_empty;
+    pub use raft_kv_disk::startup::confirmation::confirm;
+    pub use raft_kv_disk::startup::halt::unfence;
+    pub use raft_kv_disk::startup::permission::create as permit_bootstrap;
+    pub use raft_kv_disk::transfer::export::{Salvage, read, salvage};
+    pub use raft_kv_disk::transfer::import::{check_target, create};
+    pub use raft_kv_disk::transfer::replace::{
         Comparison, Occupant, check_unused, compare, move_aside, occupant, replace,
     };
 }
@@ -90,13 +83,13 @@ pub mod testing {
     pub use crate::api::Api;
     pub use crate::api::etcd::calls;
     pub use crate::api::server::{Server, THREAD_NAME};
-    pub use crate::identity::{Identity, Origin};
     pub use crate::inbox::{Inbound, Inbox, Responder};
     pub use crate::metrics::Metrics;
     pub use crate::net::listener::Listener;
     pub use crate::settings::Settings;
-    pub use crate::storage::standalone::StandaloneStorage;
-    pub use crate::storage::startup::recovery::{Content, RecoveryError, StoredSnapshot, inspect};
     pub use crate::transport::PEER_PATH;
+    pub use raft_kv_disk::identity::{Identity, Origin};
+    pub use raft_kv_disk::standalone::StandaloneStorage;
+    pub use raft_kv_disk::startup::recovery::{Content, RecoveryError, StoredSnapshot, inspect};
     pub use raft_kv_net::clock::Clock;
 }

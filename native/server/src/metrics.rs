@@ -6,11 +6,11 @@
 pub(crate) mod peers;
 pub(crate) mod requests;
 
-use crate::storage::measurements::Fsyncs;
-use crate::storage::measurements::histogram::Histogram;
-use crate::storage::measurements::node_history::SharedNodeHistory;
 use peers::Peers;
-use raft_kv_core::telemetry::bundle::NodeSettings;
+use raft_kv_disk::measurements::Fsyncs;
+use raft_kv_disk::measurements::histogram::Histogram;
+use raft_kv_disk::measurements::node_history::SharedNodeHistory;
+use raft_kv_protocol::telemetry::bundle::NodeSettings;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::watch;

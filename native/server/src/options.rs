@@ -6,18 +6,18 @@ mod ports;
 
 pub use host_pattern::HostPattern;
 pub use ports::{Admission, Keepalive, Port, Traffic};
-pub use raft_kv_core::raft::Profile;
+pub use raft_kv_consensus::Profile;
 
-use crate::error::NodeError;
-use raft_kv_core::api::CLUSTER_VERSION_MAX;
-use raft_kv_core::config::{
-    REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT, Retention, TXN_OPS_CEILING, TXN_OPS_DEFAULT,
-    Timing,
-};
-use raft_kv_core::id::{ClusterId, NodeId};
+use raft_kv_disk::error::NodeError;
 use raft_kv_net::address::{Address, Addresses, host_and_port, is_loopback, parse_listen_address};
 use raft_kv_net::certificates::TlsOptions;
 use raft_kv_net::password::BCRYPT_COSTS;
+use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
+use raft_kv_protocol::config::{
+    REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT, Retention, TXN_OPS_CEILING, TXN_OPS_DEFAULT,
+    Timing,
+};
+use raft_kv_protocol::id::{ClusterId, NodeId};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! What is fixed while an incarnation of a node runs.
 
-use crate::identity::Identity;
 use crate::options::NodeOptions;
 use raft_kv_client::ConnectOptions;
-use raft_kv_core::fencing::Fence;
-use raft_kv_core::id::{NodeId, StartId};
+use raft_kv_disk::identity::Identity;
 use raft_kv_net::tls::NodeTls;
+use raft_kv_protocol::id::{NodeId, StartId};
+use raft_kv_replica::fencing::Fence;
 use std::sync::Arc;
 
 /// A node's options, and what it has found out at startup.

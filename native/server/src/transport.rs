@@ -1,6 +1,6 @@
 //! Connections between nodes.
 //!
-//! [`raft_kv_core::link`] makes all decisions about them, and the simulator runs that code. This
+//! [`raft_kv_replica::link`] makes all decisions about them, and the simulator runs that code. This
 //! module supplies the I/O:
 //!
 //! - [`links`] executes those decisions, and moves the frames.

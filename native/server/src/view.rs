@@ -4,14 +4,14 @@ mod recollection;
 
 pub(crate) use recollection::Recollection;
 
-use crate::storage::startup::recovery::{Content, Inspected};
-use raft_kv_core::announcement::{LastWrite, Standing};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId, Revision};
-use raft_kv_core::raft::{Configuration, Event};
-use raft_kv_core::replica::{Availability, Freshness, Replica};
-use raft_kv_core::startup::Halt;
-use raft_kv_core::store::auth::Auth;
+use raft_kv_consensus::{Configuration, Event};
+use raft_kv_disk::startup::recovery::{Content, Inspected};
+use raft_kv_protocol::announcement::{LastWrite, Standing};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Index, NodeId, Revision};
+use raft_kv_replica::startup::Halt;
+use raft_kv_replica::{Availability, Freshness, Replica};
+use raft_kv_store::auth::Auth;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub struct Position {
     pub(crate) has_data: bool,
     pub(crate) has_leader: bool,
     pub(crate) last_write: LastWrite,
-    /// See [`Inspection::is_vouched_for`](raft_kv_core::raft::Inspection::is_vouched_for).
+    /// See [`Inspection::is_vouched_for`](raft_kv_consensus::Inspection::is_vouched_for).
     pub(crate) is_vouched_for: bool,
 }
 

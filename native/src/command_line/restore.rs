@@ -8,17 +8,17 @@ use super::restore_source::{PeerTlsArgs, check_has_no_leader};
 use super::restore_target::{Target, TargetArgs};
 use crate::error::ExitError;
 use clap::Args;
+use raft_kv_admin::escape;
 use raft_kv_backup::{Backup, Progress, Summary, file};
 use raft_kv_cli::shared::{
     ArchiveArgs, EXIT_IDENTITY, IntentArgs, LossArgs, MomentArgs, RevisionArgs, check_staleness,
     describe_source, time_and_age,
 };
-use raft_kv_core::announcement::{Intent, Succession};
-use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
-use raft_kv_core::raft::Member;
-use raft_kv_core::text::shell;
-use raft_kv_display::escape;
+use raft_kv_consensus::Member;
 use raft_kv_net::clock::format_time;
+use raft_kv_protocol::announcement::{Intent, Succession};
+use raft_kv_protocol::id::{ClusterId, Incarnation, Index, NodeId, Revision};
+use raft_kv_protocol::text::shell;
 use raft_kv_server::data_dir::{self, Comparison, Occupant};
 use serde_json::json;
 use std::io::{self, Write as _};

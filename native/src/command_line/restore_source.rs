@@ -3,7 +3,7 @@
 use super::archive::block_on;
 use crate::error::ExitError;
 use raft_kv_cli::shared::EXIT_IDENTITY;
-use raft_kv_core::announcement::Succession;
+use raft_kv_protocol::announcement::Succession;
 use raft_kv_server::{CertificatePaths, SourceSurvey, TlsOptions, survey_source};
 use std::path::PathBuf;
 

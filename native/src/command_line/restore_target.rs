@@ -3,9 +3,9 @@
 use super::etcd::members::{DEFAULT_TOKEN, Members, PeerUrl};
 use crate::error::ExitError;
 use raft_kv_backup::{Backup, numbered_members};
-use raft_kv_core::id::ClusterId;
-use raft_kv_core::raft::Member;
+use raft_kv_consensus::Member;
 use raft_kv_net::address::Addresses;
+use raft_kv_protocol::id::ClusterId;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, clap::Args)]

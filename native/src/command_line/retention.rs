@@ -1,7 +1,7 @@
 //! The values of the flags that are sizes or durations.
 
-use raft_kv_core::config::Retention;
-use raft_kv_display::typed;
+use raft_kv_admin::typed;
+use raft_kv_protocol::config::Retention;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::error::ExitError;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
-use raft_kv_display::escape;
+use raft_kv_admin::escape;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -240,7 +240,7 @@ mod tests {
     use crate::command_line::{Parsed, parse_with_environment};
     use crate::error::ExitError;
     use raft_kv_cli::shared::EXIT_USAGE;
-    use raft_kv_core::id::NodeId;
+    use raft_kv_protocol::id::NodeId;
     use raft_kv_server::NodeOptions;
     use std::ffi::OsString;
 

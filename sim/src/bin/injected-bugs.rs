@@ -1,5 +1,6 @@
-//! Injects the bugs of `raft_kv_core::injected` one at a time and reports how many seeds the
-//! simulator needs to catch each. This measures how much confidence a passing batch deserves.
+//! Injects the bugs of `raft_kv_consensus::internal::injected` one at a time and reports how many
+//! seeds the simulator needs to catch each. This measures how much confidence a passing batch
+//! deserves.
 
 #![cfg_attr(
     injected_bugs,
@@ -44,7 +45,7 @@ fn main() -> ExitCode {
 
 #[cfg(injected_bugs)]
 mod table {
-    use raft_kv_core::injected::{self, Bug, CATALOG, Injection};
+    use raft_kv_consensus::internal::injected::{self, Bug, CATALOG, Injection};
     use raft_kv_sim::{Options, Sim};
     use std::cell::RefCell;
     use std::panic::{AssertUnwindSafe, catch_unwind};

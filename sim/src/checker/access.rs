@@ -8,13 +8,13 @@ use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use crate::model::Model;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Caller, KeyRange, ROOT, WatchEvent, WatchId, WatchRequest, WatchResponse, Write,
 };
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::id::{Index, NodeId, Ticket};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::UnixTime;
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::id::{Index, NodeId, Ticket};
+use raft_kv_protocol::time::UnixTime;
+use raft_kv_store::Store;
 use std::collections::BTreeMap;
 
 /// Whether `error` rejects the caller, as opposed to a change of users or roles.

@@ -5,10 +5,10 @@ use crate::checker::access::is_denial;
 use crate::checker::responses::Pending;
 use crate::checker::{Check, Checker, Property, View, ensure};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::error::{ConfChangeError, Error};
-use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::Change;
-use raft_kv_core::request::{Reply, Request, Response};
+use raft_kv_consensus::Change;
+use raft_kv_protocol::error::{ConfChangeError, Error};
+use raft_kv_protocol::id::{EntryId, Index, NodeId};
+use raft_kv_protocol::request::{Reply, Request, Response};
 use std::collections::BTreeMap;
 
 /// What the operator has done about an upgrade.

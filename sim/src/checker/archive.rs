@@ -6,15 +6,15 @@ use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::disk::lacks_a_file;
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{self, Command, LogPage, Moment, Read, Segment};
-use raft_kv_core::archive::{Replay, decode_segment, encode_segment};
-use raft_kv_core::id::{Incarnation, Index, NodeId, Revision};
-use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::replica::Replica;
-use raft_kv_core::request::Request;
-use raft_kv_core::store::Store;
-use raft_kv_core::time::UnixTime;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_consensus::{Entry, Payload};
+use raft_kv_log::archive::{Replay, decode_segment, encode_segment};
+use raft_kv_log::wal::Snapshot;
+use raft_kv_protocol::api::{self, Command, LogPage, Moment, Read, Segment};
+use raft_kv_protocol::id::{Incarnation, Index, NodeId, Revision};
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::UnixTime;
+use raft_kv_replica::Replica;
+use raft_kv_store::Store;
 use std::collections::BTreeMap;
 
 /// A backup, and the entries that nodes have served since.

@@ -2,12 +2,12 @@
 //! panic aborts a WebAssembly module, so the page must stop a run before one happens.
 
 use crate::checker::violation::{Check, Property, ensure};
-use raft_kv_core::id::Index;
-use raft_kv_core::raft::{Body, Raft};
-use raft_kv_core::replica::{Envelope, Input, PeerBody};
+use raft_kv_consensus::{Body, Raft};
+use raft_kv_protocol::id::Index;
+use raft_kv_replica::{Envelope, Input, PeerBody};
 
 /// Fails if `input` comes from a second leader of the node's term, or would overwrite an entry that
-/// the node has committed. These are the assertions in `raft_kv_core::raft::following`.
+/// the node has committed. These are the assertions in `raft_kv_consensus::following`.
 pub(crate) fn check_assertions(raft: &Raft, input: &Input) -> Check {
     let Input::Peer(Envelope { from, body: PeerBody::Raft(message), .. }) = input else {
         return Ok(());

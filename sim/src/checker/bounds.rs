@@ -3,10 +3,10 @@
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::{Body, Entry, Message, Mode, Payload, Progress};
-use raft_kv_core::wal::DiskWrite;
+use raft_kv_consensus::{Body, Entry, Message, Mode, Payload, Progress};
+use raft_kv_log::wal::DiskWrite;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{EntryId, Index, NodeId};
 use std::collections::BTreeMap;
 
 /// For each follower that is receiving a snapshot: its last entry, and the acknowledged bytes.

@@ -2,10 +2,10 @@
 
 use crate::checker::fingerprint::fingerprint;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
-use raft_kv_core::collections::ChunkedVec;
-use raft_kv_core::id::{EntryId, Index, NodeId, Term};
-use raft_kv_core::raft::{Configuration, Entry, Log, Payload};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::internal::ChunkedVec;
+use raft_kv_consensus::{Configuration, Entry, Log, Payload};
+use raft_kv_protocol::id::{EntryId, Index, NodeId, Term};
+use raft_kv_protocol::time::Instant;
 
 /// The hash of an entry and all its predecessors. Equal hashes imply equal logs up to that entry.
 pub(super) type Chain = u64;

@@ -7,16 +7,16 @@ use crate::checker::state::Reference;
 use crate::checker::watches::Cursor;
 use crate::checker::{Check, CheckFailure, Checker, Exemption, Property, ensure};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     AuthChange, Caller, Command, KeyChange, Moment, Range, RangeResult, Secret, Watch, WatchId,
     Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::lock::Place;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::request::Request;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::lock::Place;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{LeaseId, Revision};
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::Instant;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -3,10 +3,10 @@
 
 use crate::checker::exemption::Exemption;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
-use raft_kv_core::collections::Queue;
-use raft_kv_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
-use raft_kv_core::raft::{Durable, HardState};
-use raft_kv_core::wal::DiskWrite;
+use raft_kv_consensus::internal::Queue;
+use raft_kv_consensus::{Durable, HardState};
+use raft_kv_log::wal::DiskWrite;
+use raft_kv_protocol::id::{EntryId, Index, NodeId, Term, WriteSeq};
 use std::collections::BTreeMap;
 
 /// A node's durable state and its unsynced writes.

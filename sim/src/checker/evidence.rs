@@ -13,12 +13,12 @@
 
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
-use raft_kv_core::config::Timing;
-use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_core::order::Order as _;
-use raft_kv_core::raft::{AppendResult, Body, Configuration, Message};
-use raft_kv_core::replica::{Envelope, PeerBody};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::{AppendResult, Body, Configuration, Message};
+use raft_kv_protocol::config::Timing;
+use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Envelope, PeerBody};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

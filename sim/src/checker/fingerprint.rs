@@ -36,10 +36,10 @@ impl Hasher for WordHasher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::api::{Command, Condition, Session, Write};
-    use raft_kv_core::id::{ClientId, Index, Revision, Sequence};
-    use raft_kv_core::store::Store;
-    use raft_kv_core::time::ClusterTime;
+    use raft_kv_protocol::api::{Command, Condition, Session, Write};
+    use raft_kv_protocol::id::{ClientId, Index, Revision, Sequence};
+    use raft_kv_protocol::time::ClusterTime;
+    use raft_kv_store::Store;
 
     #[test]
     fn stores_have_the_same_fingerprint_only_if_they_are_equal() {

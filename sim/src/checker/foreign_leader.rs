@@ -1,12 +1,12 @@
 //! Checks that a node ignores the leader of another cluster that has the same cluster id.
 
 use crate::checker::violation::{Check, Property, ensure};
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
-use raft_kv_core::raft::{Body, Configuration, Entry, Message, Payload, SnapshotMeta};
-use raft_kv_core::replica::{Envelope, Input, PeerBody, Replica};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::{ClusterTime, Instant};
-use raft_kv_core::wal::snapshot;
+use raft_kv_consensus::{Body, Configuration, Entry, Message, Payload, SnapshotMeta};
+use raft_kv_log::wal::snapshot;
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
+use raft_kv_protocol::time::{ClusterTime, Instant};
+use raft_kv_replica::{Envelope, Input, PeerBody, Replica};
+use raft_kv_store::Store;
 
 /// Sends leader messages with a later term and a different cluster incarnation to clones of a
 /// node that has just started. Neither the term nor the log may change.

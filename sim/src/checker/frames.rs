@@ -1,7 +1,7 @@
 //! Checks that peer messages survive an encoding round trip.
 
 use crate::checker::{CheckFailure, Property};
-use raft_kv_core::replica::Envelope;
+use raft_kv_replica::Envelope;
 
 /// Encodes a message for the simulated network.
 pub(crate) fn encode(envelope: &Envelope) -> Vec<u8> {
@@ -22,9 +22,9 @@ pub(crate) fn decode_sent(sent: &Envelope, bytes: &[u8]) -> Result<Envelope, Che
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::id::{Incarnation, NodeId, Term};
-    use raft_kv_core::raft::{Body, Message};
-    use raft_kv_core::replica::PeerBody;
+    use raft_kv_consensus::{Body, Message};
+    use raft_kv_protocol::id::{Incarnation, NodeId, Term};
+    use raft_kv_replica::PeerBody;
 
     #[test]
     fn a_message_that_changes_in_transit_is_reported() {

@@ -4,8 +4,8 @@
 //! The term of that entry therefore never makes old data look new.
 
 use crate::checker::{Check, Checker, Property, View, ensure};
-use raft_kv_core::replica::{Effects, Freshness};
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::request::Reply;
+use raft_kv_replica::{Effects, Freshness};
 
 impl Checker {
     /// Checks the node's [`Freshness`] after a step with these `effects`.

@@ -2,10 +2,10 @@
 
 use crate::model::Model;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::Item;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::lock::Place;
-use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_protocol::api::Item;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::lock::Place;
+use raft_kv_protocol::id::{LeaseId, Revision};
 
 /// The name of the random clients' lock. Only its contenders write keys with this prefix.
 pub(crate) const LOCK_NAME: &[u8] = b"lock";

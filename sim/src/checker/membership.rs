@@ -6,10 +6,10 @@ use crate::checker::chain::Chains;
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
-use raft_kv_core::config::Timing;
-use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::{Configuration, Payload};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::{Configuration, Payload};
+use raft_kv_protocol::config::Timing;
+use raft_kv_protocol::id::{EntryId, Index, NodeId};
+use raft_kv_protocol::time::Instant;
 use std::collections::BTreeSet;
 
 /// The latest configuration at or before entry `id`.

@@ -6,10 +6,10 @@
 use crate::checker::clients::identify;
 use crate::checker::violation::{Check, Property, ensure};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{Caller, Command};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::request::Request;
+use raft_kv_protocol::api::{Caller, Command};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::request::Request;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default)]

@@ -4,11 +4,11 @@ use crate::checker::locks::LOCK_NAME;
 use crate::checker::{Check, Property, ensure};
 use crate::model::{Model, contains};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{Author, Item, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{Index, LeaseId, Revision};
-use raft_kv_core::plan::{Goal, Selection, Skip, Step};
-use raft_kv_core::request::TxnLimits;
+use raft_kv_admin::plan::{Goal, Selection, Skip, Step};
+use raft_kv_protocol::api::{Author, Item, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{Index, LeaseId, Revision};
+use raft_kv_protocol::request::TxnLimits;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

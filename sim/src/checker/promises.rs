@@ -5,10 +5,10 @@ use crate::checker::disk_model::DiskModel;
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
-use raft_kv_core::api::Receipt;
-use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::{AppendResult, Body, Configuration, Message};
-use raft_kv_core::request::Response;
+use raft_kv_consensus::{AppendResult, Body, Configuration, Message};
+use raft_kv_protocol::api::Receipt;
+use raft_kv_protocol::id::{EntryId, Index, NodeId};
+use raft_kv_protocol::request::Response;
 
 /// Checks that the term, vote or entries that a message to `to` reports are on the sender's disk.
 pub(super) fn check_message(

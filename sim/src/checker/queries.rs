@@ -2,9 +2,9 @@
 //! destroy data.
 
 use crate::checker::{Checker, TrackedNode, membership};
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Term};
-use raft_kv_core::order::Order as _;
-use raft_kv_core::raft::{Configuration, HardState};
+use raft_kv_consensus::{Configuration, HardState};
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId, Term};
+use raft_kv_protocol::order::Order as _;
 
 impl Checker {
     /// The id of the last committed entry.

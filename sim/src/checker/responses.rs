@@ -10,12 +10,12 @@ use crate::model::sessions::is_retry;
 use crate::model::validity::{accepts_certificates, request_flaws};
 use crate::model::{Model, only_reads};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     ACCESS_VERSION, AuthChange, Caller, LeaseInfo, Read, StoreHash, Txn, TxnResult, Write,
 };
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId, Revision, Term, Ticket};
-use raft_kv_core::request::{Consistency, Reply, Request, Response};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Index, NodeId, Revision, Term, Ticket};
+use raft_kv_protocol::request::{Consistency, Reply, Request, Response};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The requests that nodes have received and not yet answered.

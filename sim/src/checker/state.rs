@@ -12,17 +12,17 @@ use crate::linearizability::{Call, Operation, Outcome};
 use crate::model::Model;
 use crate::model::validity::CLIENT_TOKEN_KEY;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{
+use raft_kv_consensus::internal::ChunkedVec;
+use raft_kv_consensus::{Durable, Entry, Payload};
+use raft_kv_protocol::api::{
     AuthChange, Command, KeyRange, Outcome as Applied, Range, Read, Session, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::collections::ChunkedVec;
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::{Error, Limit};
-use raft_kv_core::id::{ClientId, Index, LeaseId, NodeId, Revision, Sequence};
-use raft_kv_core::raft::{Durable, Entry, Payload};
-use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::store::{Store, WorkBudget};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::{Error, Limit};
+use raft_kv_protocol::id::{ClientId, Index, LeaseId, NodeId, Revision, Sequence};
+use raft_kv_protocol::request::{Reply, Response};
+use raft_kv_store::{Store, WorkBudget};
 use std::collections::BTreeMap;
 
 /// Hashing a store takes time in proportion to its history. For each this many retained revisions,

@@ -5,13 +5,13 @@ use crate::checker::{Check, Checker, Exemption, Property, ensure};
 use crate::disk::lacks_a_file;
 use crate::sometimes::{Point, Sometimes};
 use crate::undo::UndoDisk;
-use raft_kv_core::api::{ChangeQuery, KeyRange, Moment, Read};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Revision};
-use raft_kv_core::replica::Replica;
-use raft_kv_core::request::Reply;
-use raft_kv_core::store::{ReadError, WorkBudget};
+use raft_kv_protocol::api::{ChangeQuery, KeyRange, Moment, Read};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId, Revision};
+use raft_kv_protocol::request::Reply;
+use raft_kv_replica::Replica;
+use raft_kv_store::{ReadError, WorkBudget};
 
 /// How many pages of each read are compared.
 const PAGES_MAX: usize = 12;

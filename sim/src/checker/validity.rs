@@ -2,7 +2,7 @@
 
 use crate::model::validity::Flaw;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::error::Error;
+use raft_kv_protocol::error::Error;
 
 /// Whether a request with these `flaws` may fail with `error`, or succeed if that is `None`.
 pub(super) fn agrees(flaws: &[Flaw], error: Option<&Error>, sometimes: &mut Sometimes) -> bool {

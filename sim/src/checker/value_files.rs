@@ -5,10 +5,10 @@ use crate::checker::{Check, CheckFailure, Checker, Property, ensure};
 use crate::disk::Checkpoint;
 use crate::model::State;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::ValueLimits;
-use raft_kv_core::id::{Index, NodeId, Revision};
-use raft_kv_core::store::Store;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::ValueLimits;
+use raft_kv_protocol::id::{Index, NodeId, Revision};
+use raft_kv_store::Store;
 
 impl Checker {
     /// Checks a checkpoint that `node` has stored under these `limits`.

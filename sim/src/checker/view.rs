@@ -1,11 +1,11 @@
 //! The part of a node's state that the checker inspects.
 
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{EntryId, Index, NodeId, Term};
-use raft_kv_core::raft::{Configuration, Log, Progress, Role};
-use raft_kv_core::replica::{Availability, Freshness, Replica};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::{Configuration, Log, Progress, Role};
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{EntryId, Index, NodeId, Term};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Availability, Freshness, Replica};
+use raft_kv_store::Store;
 use std::collections::BTreeMap;
 
 /// A borrowed view of a node's state. Tests build one by hand to show the checker invalid states.

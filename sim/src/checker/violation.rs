@@ -1,6 +1,6 @@
 //! The checked properties, and the report of a violation.
 
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -8,8 +8,10 @@ use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::model::validity::watch_flaws;
 use crate::model::{Model, State, contains};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::api::{Item, KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
-use raft_kv_core::id::{NodeId, Revision, Ticket};
+use raft_kv_protocol::api::{
+    Item, KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse,
+};
+use raft_kv_protocol::id::{NodeId, Revision, Ticket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

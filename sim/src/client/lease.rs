@@ -2,11 +2,11 @@
 
 use crate::checker::{Property, Report, ensure};
 use crate::client::{Action, Context, Requester};
-use raft_kv_core::api::Write;
-use raft_kv_core::client::{Call, LeaseTimer};
-use raft_kv_core::id::LeaseId;
-use raft_kv_core::request::Reply;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::Write;
+use raft_kv_protocol::client::{Call, LeaseTimer};
+use raft_kv_protocol::id::LeaseId;
+use raft_kv_protocol::request::Reply;
+use raft_kv_protocol::time::Instant;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {

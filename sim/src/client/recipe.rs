@@ -1,11 +1,11 @@
 //! Drives a [`Recipe`], in a client or inside a node.
 
 use crate::client::{Context, Requester, Stream};
-use raft_kv_core::api::WatchId;
-use raft_kv_core::client::Call;
-use raft_kv_core::client::lock::{Recipe, Step};
-use raft_kv_core::error::Error;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::WatchId;
+use raft_kv_protocol::client::Call;
+use raft_kv_protocol::client::lock::{Recipe, Step};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::time::Instant;
 
 /// The call or the watches of a recipe's current step.
 #[derive(Clone, Debug)]

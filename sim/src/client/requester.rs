@@ -5,13 +5,13 @@ use crate::client::{Action, Api, Context, Host, Route};
 use crate::node::Node;
 use crate::random::mix;
 use crate::sometimes::Point;
-use raft_kv_core::api::Caller;
-use raft_kv_core::client::{Call, Next, SessionPool};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::request::{Request, Response};
-use raft_kv_core::store::auth::Auth;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::client::{Call, Next, SessionPool};
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::request::{Request, Response};
+use raft_kv_protocol::time::Instant;
+use raft_kv_store::auth::Auth;
 use std::time::Duration;
 
 /// The timeout grows with each attempt, up to this multiple, so that retries do not overload a slow

@@ -4,14 +4,14 @@
 use crate::checker::Report;
 use crate::client::{Action, Api, Context, Host, Requester};
 use crate::sometimes::Point;
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Caller, KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse,
 };
-use raft_kv_core::client::{Call, Probe, ProbeAction, WatchCursor};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::replica::Availability;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::client::{Call, Probe, ProbeAction, WatchCursor};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::Availability;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -12,11 +12,11 @@ use crate::disk::{Append, Checkpoint};
 use crate::faults::DELAY_MAX;
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::id::{Index, NodeId, Revision};
-use raft_kv_core::replica::storage::{StorageInput, StorageTask};
-use raft_kv_core::replica::{Effects, Replica};
-use raft_kv_core::store::Store;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_log::wal::Snapshot;
+use raft_kv_protocol::id::{Index, NodeId, Revision};
+use raft_kv_replica::storage::{StorageInput, StorageTask};
+use raft_kv_replica::{Effects, Replica};
+use raft_kv_store::Store;
 use std::time::Duration;
 
 impl Sim {

@@ -5,10 +5,10 @@ use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::LogSize;
-use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
-use raft_kv_core::wal::DiskWrite;
+use raft_kv_consensus::LogSize;
+use raft_kv_log::wal::DiskWrite;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_replica::storage::{CloneHolder, StorageInput};
 use std::time::Duration;
 
 /// The most bytes that one report of progress has.

@@ -5,13 +5,13 @@ use crate::checker::Check;
 use crate::cluster::Sim;
 use crate::random::Random;
 use crate::sometimes::Point;
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Caller, Compare, KeyRange, Op, Put, Range, Read, Relation, SortBy, Target, Txn,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::SMALL_BYTES_MAX;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::request::Request;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::SMALL_BYTES_MAX;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::request::Request;
 
 const PREFIX: &str = "cold/";
 

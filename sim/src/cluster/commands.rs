@@ -10,11 +10,11 @@ use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::scripted_watcher::ScriptedWatcher;
-use raft_kv_core::api::Condition;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{Configuration, Extensions};
-use raft_kv_core::replica::Input;
+use raft_kv_consensus::{Configuration, Extensions};
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_replica::Input;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -11,10 +11,10 @@ use crate::node::Node;
 use crate::random::mix;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::raft::{Body, Configuration, Durable, Message};
-use raft_kv_core::replica::{Envelope, PeerBody};
-use raft_kv_core::startup::Decision;
+use raft_kv_consensus::{Body, Configuration, Durable, Message};
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId};
+use raft_kv_replica::startup::Decision;
+use raft_kv_replica::{Envelope, PeerBody};
 
 /// A node's first incarnation equals its ID. Later incarnations are numbered upwards from here.
 const LATER_INCARNATIONS_BASE: u64 = 1_000;

@@ -5,10 +5,10 @@
 
 use crate::cluster::{Sim, address, cluster_id};
 use crate::disk::Found;
-use raft_kv_core::error::Error;
-use raft_kv_core::fencing::Fence;
-use raft_kv_core::id::Incarnation;
-use raft_kv_core::startup::{Answer, Bootstrap, Content, Decision, Directory, Flags, decide};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Incarnation;
+use raft_kv_replica::fencing::Fence;
+use raft_kv_replica::startup::{Answer, Bootstrap, Content, Decision, Directory, Flags, decide};
 
 impl Sim {
     /// Decides what a node does with the log that it has `found`, or with a corrupt directory.

@@ -10,12 +10,12 @@ use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::access::login_setup;
 use crate::workload::fuzz_client::FuzzClient;
-use raft_kv_core::fair::{Holder, Share};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Event as RaftEvent;
-use raft_kv_core::replica::{Effects, Input, Replica};
-use raft_kv_core::store::Accounts;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Event as RaftEvent;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Effects, Input, Replica};
+use raft_kv_store::Accounts;
+use raft_kv_store::fair::{Holder, Share};
 use std::time::Duration;
 
 impl Sim {

@@ -15,10 +15,10 @@ use crate::checker::Exemption;
 use crate::cluster::Sim;
 use crate::network::Packet;
 use crate::node::Node;
-use raft_kv_core::id::{EntryId, Incarnation, NodeId, Process, StartId};
-use raft_kv_core::raft::{Change, Configuration, Goal, Role};
-use raft_kv_core::replica::{Input, Replica};
-use raft_kv_core::request::Request;
+use raft_kv_consensus::{Change, Configuration, Goal, Role};
+use raft_kv_protocol::id::{EntryId, Incarnation, NodeId, Process, StartId};
+use raft_kv_protocol::request::Request;
+use raft_kv_replica::{Input, Replica};
 
 /// How a node loses data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

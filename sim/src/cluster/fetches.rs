@@ -5,13 +5,13 @@ use crate::cluster::Sim;
 use crate::disk::with_bad_bytes;
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::ChunkRequest;
-use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
-use raft_kv_core::replica::{Fetch, Fetched, Input, LogRead};
-use raft_kv_core::wal::LogRange;
-use raft_kv_core::wal::snapshot::Encoder;
+use raft_kv_consensus::ChunkRequest;
+use raft_kv_log::wal::LogRange;
+use raft_kv_log::wal::snapshot::Encoder;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_replica::storage::{CloneHolder, StorageInput};
+use raft_kv_replica::{Fetch, Fetched, Input, LogRead};
 use std::time::Duration;
 
 /// While there are faults, one read in 16 takes up to this many election timeouts.

@@ -5,11 +5,11 @@ use crate::cluster::Sim;
 use crate::model::validity::TTL_MAX;
 use crate::queue::Event;
 use crate::workload::fuzz_client::{disarm_all, write};
-use raft_kv_core::api::{Caller, WatchRequest, Write};
-use raft_kv_core::fair::Flow;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::replica::Input;
-use raft_kv_core::request::{Consistency, Request};
+use raft_kv_protocol::api::{Caller, WatchRequest, Write};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_replica::Input;
+use raft_kv_store::fair::Flow;
 use std::time::Duration;
 
 impl Sim {

@@ -15,11 +15,11 @@ use crate::client::{Api, Route};
 use crate::cluster::Sim;
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::api::{Condition, Read, Write};
-use raft_kv_core::id::{EntryId, NodeId, Term, Ticket};
-use raft_kv_core::replica::{Envelope, Input, PeerBody, Replica};
-use raft_kv_core::request::Request;
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::api::{Condition, Read, Write};
+use raft_kv_protocol::id::{EntryId, NodeId, Term, Ticket};
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::{Instant, micros};
+use raft_kv_replica::{Envelope, Input, PeerBody, Replica};
 use std::time::Duration;
 
 const ROUNDS: u32 = 3;

@@ -10,15 +10,15 @@ use crate::connections::SocketId;
 use crate::network::{Endpoint, Flight, Packet};
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::error::Error;
-use raft_kv_core::fair::Flow;
-use raft_kv_core::id::{Incarnation, NodeId, Process, StartId, Ticket};
-use raft_kv_core::link::{self, ConnectionId, Failure, Links, Output, Part, PeerFrame, Prefix};
-use raft_kv_core::raft::Event as RaftEvent;
-use raft_kv_core::replica::{Envelope, Input, PeerBody};
-use raft_kv_core::request::Request;
-use raft_kv_core::time::Instant;
-use raft_kv_core::wire::{Frame, PeerId};
+use raft_kv_consensus::Event as RaftEvent;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Incarnation, NodeId, Process, StartId, Ticket};
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::Instant;
+use raft_kv_protocol::wire::{Frame, PeerId};
+use raft_kv_replica::link::{self, ConnectionId, Failure, Links, Output, Part, PeerFrame, Prefix};
+use raft_kv_replica::{Envelope, Input, PeerBody};
+use raft_kv_store::fair::Flow;
 use std::time::Duration;
 
 /// The fraction of the losses that break their connection.

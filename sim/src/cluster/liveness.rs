@@ -10,11 +10,11 @@ use crate::node::Node;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
-use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_core::raft::{Goal, Log, Member};
-use raft_kv_core::replica::Replica;
-use raft_kv_core::request::StateCheckResult;
-use raft_kv_core::time::ClusterTime;
+use raft_kv_consensus::{Goal, Log, Member};
+use raft_kv_protocol::id::{NodeId, Revision};
+use raft_kv_protocol::request::StateCheckResult;
+use raft_kv_protocol::time::ClusterTime;
+use raft_kv_replica::Replica;
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Write as _};
 
@@ -348,10 +348,10 @@ fn check_storage_settled(node: &Node) -> Check {
 #[cfg(test)]
 mod tests {
     use crate::{Command, Options, Packet, Property, Sim};
-    use raft_kv_core::api::{Item, OpResult, RangeResult, Receipt, TxnResult};
-    use raft_kv_core::error::Error;
-    use raft_kv_core::id::{Index, Revision, Ticket};
-    use raft_kv_core::request::{Reply, Response};
+    use raft_kv_protocol::api::{Item, OpResult, RangeResult, Receipt, TxnResult};
+    use raft_kv_protocol::error::Error;
+    use raft_kv_protocol::id::{Index, Revision, Ticket};
+    use raft_kv_protocol::request::{Reply, Response};
 
     /// Returns a cluster in which the scripted client has sent the request for `command`, and its
     /// ticket.

@@ -8,10 +8,10 @@ use crate::faults::Command;
 use crate::network::{Endpoint, Packet};
 use crate::queue::Event;
 use crate::random::{Purpose, Random};
-use raft_kv_core::error::{ConfChangeError, Error};
-use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::raft::{Change, Goal, Member};
-use raft_kv_core::request::{Reply, Request, Response};
+use raft_kv_consensus::{Change, Goal, Member};
+use raft_kv_protocol::error::{ConfChangeError, Error};
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::request::{Reply, Request, Response};
 use std::time::Duration;
 
 /// The operator's state, and the results of its requests.

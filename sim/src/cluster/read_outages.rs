@@ -11,10 +11,10 @@ use crate::faults::Command;
 use crate::node::ReadOutage;
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::raft::NotReady;
-use raft_kv_core::replica::storage::StorageInput;
-use raft_kv_core::replica::{Input, Job};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::NotReady;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::storage::StorageInput;
+use raft_kv_replica::{Input, Job};
 
 /// An outage lasts for up to this many times the lag limit.
 const LAG_LIMITS_MAX: u32 = 3;

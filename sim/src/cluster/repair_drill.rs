@@ -14,11 +14,11 @@ use crate::faults::Command;
 use crate::node::Node;
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::replica::storage::StorageInput;
-use raft_kv_core::replica::{Input, Replica};
-use raft_kv_core::time::Instant;
-use raft_kv_core::values::CorruptFile;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::storage::StorageInput;
+use raft_kv_replica::{Input, Replica};
+use raft_kv_store::values::CorruptFile;
 
 /// The repair may take this many recovery periods, because a batch may have a single value.
 const RECOVERY_PERIODS: u32 = 4;

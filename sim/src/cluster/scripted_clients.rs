@@ -23,8 +23,8 @@ mod tests {
     use crate::workload::lock_client::LockClientId::{A, B};
     use crate::workload::lock_client::{LockAction, PROTECTED_KEY};
     use crate::{Command, Options};
-    use raft_kv_core::bytes::Bytes;
-    use raft_kv_core::id::NodeId;
+    use raft_kv_protocol::bytes::Bytes;
+    use raft_kv_protocol::id::NodeId;
     use std::time::Duration;
 
     /// The key of client A under its first lease.

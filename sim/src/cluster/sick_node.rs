@@ -16,13 +16,13 @@ use crate::options::Sickness;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::workload::visitor::Visitor;
-use raft_kv_core::api::Caller;
-use raft_kv_core::id::{Index, NodeId, Revision};
-use raft_kv_core::raft::Change;
-use raft_kv_core::replica::storage::StorageInput;
-use raft_kv_core::replica::{Availability, Input, Replica};
-use raft_kv_core::request::Request;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Change;
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::id::{Index, NodeId, Revision};
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::storage::StorageInput;
+use raft_kv_replica::{Availability, Input, Replica};
 
 /// How many election timeouts a write, its delivery by a watch and a read may take together. That
 /// includes an election, and an attempt at each node that is no longer a member.

@@ -14,17 +14,17 @@ use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::undo::Shortage;
 use crate::volumes::{FileSystem, Volumes};
-use raft_kv_core::api::{
+use raft_kv_log::wal::Snapshot;
+use raft_kv_protocol::api::{
     Caller, Condition, Delete, KeyRange, Op, Txn, WatchEvent, WatchResponse, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_core::order::Order as _;
-use raft_kv_core::replica::storage::{DiskSpace, StorageInput};
-use raft_kv_core::replica::{Input, PeerBody, Replica};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::Instant;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{NodeId, Revision};
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::storage::{DiskSpace, StorageInput};
+use raft_kv_replica::{Input, PeerBody, Replica};
+use raft_kv_store::Store;
 
 const PREFIX: &str = "space/";
 

@@ -8,8 +8,8 @@ use crate::faults::Command;
 use crate::options::{NetworkOptions, Options};
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 /// How often late effects of the fault phase may restart the stability phase. They die out, so a

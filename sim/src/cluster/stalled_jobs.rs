@@ -9,10 +9,9 @@ use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
 use crate::faults::Command;
 use crate::sometimes::Point;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::replica::Job;
-use raft_kv_core::replica::JobKind;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Job, JobKind};
 use std::time::Duration;
 
 /// The node is cut off for this many election timeouts, so that it falls behind.

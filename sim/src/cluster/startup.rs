@@ -11,13 +11,13 @@ use crate::random::mix;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::fuzz_client::FuzzClient;
-use raft_kv_core::id::{Index, NodeId, Revision};
-use raft_kv_core::raft::{Configuration, Durable, LogSize, Profile};
-use raft_kv_core::replica::storage::StorageInput;
-use raft_kv_core::replica::{Config, Input, Replica};
-use raft_kv_core::startup::Decision;
-use raft_kv_core::store::journal::undo::UndoSettings;
-use raft_kv_core::wal::{ReplayError, Snapshot};
+use raft_kv_consensus::{Configuration, Durable, LogSize, Profile};
+use raft_kv_log::wal::{ReplayError, Snapshot};
+use raft_kv_protocol::id::{Index, NodeId, Revision};
+use raft_kv_replica::startup::Decision;
+use raft_kv_replica::storage::StorageInput;
+use raft_kv_replica::{Config, Input, Replica};
+use raft_kv_store::journal::undo::UndoSettings;
 use std::time::Duration;
 
 /// How a starting node applies the committed entries that follow its snapshot.

@@ -7,11 +7,11 @@ use crate::options::{Resource, StorageEvent, StorageOptions};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::undo::Shortage;
-use raft_kv_core::api::{Caller, Command, KeyRange, Op, Write};
-use raft_kv_core::id::Index;
-use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::replica::storage::{DiskCapacity, StorageInput};
-use raft_kv_core::replica::{Input, Replica};
+use raft_kv_consensus::{Entry, Payload};
+use raft_kv_protocol::api::{Caller, Command, KeyRange, Op, Write};
+use raft_kv_protocol::id::Index;
+use raft_kv_replica::storage::{DiskCapacity, StorageInput};
+use raft_kv_replica::{Input, Replica};
 use std::time::Duration;
 
 /// What every disk can hold once the faults have ended.

@@ -8,10 +8,10 @@ use crate::node::Node;
 use crate::options::TargetedFaults;
 use crate::queue::Event;
 use crate::random::{Purpose, Random};
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::{Body, Event as RaftEvent, Message};
-use raft_kv_core::replica::{Envelope, PeerBody};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::{Body, Event as RaftEvent, Message};
+use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Envelope, PeerBody};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

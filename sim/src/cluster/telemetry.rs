@@ -1,11 +1,10 @@
 //! Records the status reports of simulated nodes, in the format that real nodes send to observers.
 
 use crate::cluster::Sim;
-use raft_kv_core::collector::Collector;
-use raft_kv_core::order::Order as _;
-use raft_kv_core::replica::Effects;
-use raft_kv_core::telemetry::StatusReport;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::telemetry::StatusReport;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Collector, Effects};
 use std::time::Duration;
 
 /// An idle node reports at this interval, so a longer silence indicates a failure. Real nodes

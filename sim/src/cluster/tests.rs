@@ -3,9 +3,9 @@
 use crate::faults::{MessageAction, RATE_PPM_MAX};
 use crate::trace::TraceEvent;
 use crate::{Command, Endpoint, Flight, Options, Packet, Property, Sim};
-use raft_kv_core::api::Condition;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{Extensions, Goal, RoleName};
+use raft_kv_consensus::{Extensions, Goal, RoleName};
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::id::NodeId;
 use std::time::Duration;
 
 fn id(node: u64) -> NodeId {

@@ -5,12 +5,12 @@ use crate::cluster::Sim;
 use crate::node::Node;
 use crate::sometimes::Point;
 use crate::undo::UndoDisk;
-use raft_kv_core::api::UNDO_VERSION;
-use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::raft::Event as RaftEvent;
-use raft_kv_core::replica::storage::StorageTask;
-use raft_kv_core::replica::{Effects, Replica};
-use raft_kv_core::store::journal::undo::{Removal, UndoSettings};
+use raft_kv_consensus::Event as RaftEvent;
+use raft_kv_protocol::api::UNDO_VERSION;
+use raft_kv_protocol::id::{Index, Revision};
+use raft_kv_replica::storage::StorageTask;
+use raft_kv_replica::{Effects, Replica};
+use raft_kv_store::journal::undo::{Removal, UndoSettings};
 
 /// The probability that the history is compared with the model after a node's step.
 const AUDIT_PPM: u32 = 4_000;

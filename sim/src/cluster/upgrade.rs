@@ -5,10 +5,10 @@ use crate::checker::Check;
 use crate::cluster::Sim;
 use crate::faults::Command;
 use crate::queue::Event;
-use raft_kv_core::api::CLUSTER_VERSION_MAX;
-use raft_kv_core::replica::Input;
-use raft_kv_core::request::Request;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::Input;
 use std::time::Duration;
 
 impl Sim {

@@ -6,11 +6,11 @@ use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
 use crate::disk::{BadBytes, MISSING, lacks_a_file, with_bad_bytes};
 use crate::sometimes::Point;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Ticket;
-use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
-use raft_kv_core::replica::{Effects, Input, Job, JobKind, Replica};
-use raft_kv_core::request::Wait;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Ticket;
+use raft_kv_protocol::request::Wait;
+use raft_kv_replica::storage::{CloneHolder, StorageInput};
+use raft_kv_replica::{Effects, Input, Job, JobKind, Replica};
 use std::collections::BTreeSet;
 
 /// A disk gets no further corruption while it has this many bad bytes.

@@ -7,10 +7,10 @@ use crate::checker::{Check, Exemption, Property, ensure};
 use crate::cluster::Sim;
 use crate::random::mix;
 use crate::sometimes::Point;
-use raft_kv_core::api::Command;
-use raft_kv_core::raft::{Configuration, Event, Payload};
-use raft_kv_core::replica::{Effects, Input};
-use raft_kv_core::time::{CLOCK_TOLERANCE, UnixTime};
+use raft_kv_consensus::{Configuration, Event, Payload};
+use raft_kv_protocol::api::Command;
+use raft_kv_protocol::time::{CLOCK_TOLERANCE, UnixTime};
+use raft_kv_replica::{Effects, Input};
 
 /// A wall clock jumps this often, and by up to twice as much.
 const JITTER_US: u64 = 500_000;

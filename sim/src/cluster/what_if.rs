@@ -7,15 +7,15 @@ use crate::faults::Command;
 use crate::harm::Harm;
 use crate::linearizability::Operation;
 use crate::node::Node;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::Index;
-use raft_kv_core::injected::Bug;
+use raft_kv_consensus::Raft;
+use raft_kv_consensus::internal::injected::Bug;
 #[cfg(injected_bugs)]
-use raft_kv_core::injected::inject;
-use raft_kv_core::raft::Raft;
-use raft_kv_core::replica::Replica;
-use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::internal::injected::inject;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::Index;
+use raft_kv_protocol::request::{Reply, Response};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::Replica;
 use std::collections::BTreeMap;
 
 /// The state of what-if mode.

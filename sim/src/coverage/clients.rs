@@ -2,12 +2,12 @@
 
 use crate::coverage::{Coverage, node_index};
 use crate::sometimes::Point;
-use raft_kv_core::api::{ReplicaCount, TxnResult};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::raft::{Raft, RoleName};
-use raft_kv_core::replica::Effects;
-use raft_kv_core::request::{Consistency, Reply, Request, Response};
+use raft_kv_consensus::{Raft, RoleName};
+use raft_kv_protocol::api::{ReplicaCount, TxnResult};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::request::{Consistency, Reply, Request, Response};
+use raft_kv_replica::Effects;
 use std::collections::BTreeMap;
 
 /// The reads and writes that nodes have received and not yet responded to.

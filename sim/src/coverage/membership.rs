@@ -3,9 +3,9 @@
 use crate::coverage::{Coverage, node_index};
 use crate::node::Node;
 use crate::sometimes::Point;
-use raft_kv_core::error::ConfChangeError;
-use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_core::raft::{Configuration, Event, Raft, RoleName};
+use raft_kv_consensus::{Configuration, Event, Raft, RoleName};
+use raft_kv_protocol::error::ConfChangeError;
+use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
 use std::collections::BTreeSet;
 
 /// The membership history needed to detect points.

@@ -4,9 +4,9 @@ use crate::coverage::{Coverage, node_index};
 use crate::network::{Endpoint, Flight, Packet};
 use crate::node::Node;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::{AppendResult, Body, Entry, Message, Mode, Raft, Role};
-use raft_kv_core::replica::{Effects, Envelope, PeerBody};
+use raft_kv_consensus::{AppendResult, Body, Entry, Message, Mode, Raft, Role};
+use raft_kv_protocol::id::{EntryId, Index, NodeId};
+use raft_kv_replica::{Effects, Envelope, PeerBody};
 
 impl Coverage {
     /// Observes the messages and responses that a node sends after a step.

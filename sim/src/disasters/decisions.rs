@@ -5,13 +5,13 @@ use crate::checker::{Check, Property, ensure};
 use crate::disasters::machine::{Directory, address, index_of};
 use crate::disasters::site::Site;
 use crate::sometimes::Point;
-use raft_kv_core::announcement::{Announcement, Standing};
-use raft_kv_core::error::Error;
-use raft_kv_core::fencing::Fence;
-use raft_kv_core::id::{ClusterId, Incarnation};
-use raft_kv_core::replica::Config;
-use raft_kv_core::startup::{Answer, Content, Decision, Flags, Halt, Refusal, decide};
-use raft_kv_core::wal::Owner;
+use raft_kv_log::wal::Owner;
+use raft_kv_protocol::announcement::{Announcement, Standing};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{ClusterId, Incarnation};
+use raft_kv_replica::Config;
+use raft_kv_replica::fencing::Fence;
+use raft_kv_replica::startup::{Answer, Content, Decision, Flags, Halt, Refusal, decide};
 use std::collections::BTreeSet;
 
 impl Site<'_> {

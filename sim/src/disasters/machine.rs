@@ -2,17 +2,17 @@
 
 use crate::disk::{Append, Disk};
 use crate::sometimes::Sometimes;
-use raft_kv_core::announcement::{Intent, Standing, Succession};
-use raft_kv_core::api::{Bump, CLUSTER_VERSION_MAX};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::fencing::Fence;
-use raft_kv_core::id::{ClusterId, EntryId, Incarnation, NodeId};
-use raft_kv_core::raft::{Configuration, HardState, Member, SnapshotMeta};
-use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
-use raft_kv_core::replica::{Config, Effects, Fetch, Fetched, Input, Recall, Replica};
-use raft_kv_core::startup::{self, Content, Decision, Flags, Halt};
-use raft_kv_core::time::{Instant, UnixTime};
-use raft_kv_core::wal::{DiskWrite, Owner, Snapshot, snapshot};
+use raft_kv_consensus::{Configuration, HardState, Member, SnapshotMeta};
+use raft_kv_log::wal::{DiskWrite, Owner, Snapshot, snapshot};
+use raft_kv_protocol::announcement::{Intent, Standing, Succession};
+use raft_kv_protocol::api::{Bump, CLUSTER_VERSION_MAX};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{ClusterId, EntryId, Incarnation, NodeId};
+use raft_kv_protocol::time::{Instant, UnixTime};
+use raft_kv_replica::fencing::Fence;
+use raft_kv_replica::startup::{self, Content, Decision, Flags, Halt};
+use raft_kv_replica::storage::{CloneHolder, StorageInput};
+use raft_kv_replica::{Config, Effects, Fetch, Fetched, Input, Recall, Replica};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -6,11 +6,11 @@ use crate::disasters::machine::{address, index_of};
 use crate::disasters::site::Firewall;
 use crate::disasters::{DRILL, GRACE, INITIAL, Run, SETTLE};
 use crate::sometimes::Point;
-use raft_kv_core::announcement::Intent;
-use raft_kv_core::api::Alarm;
-use raft_kv_core::error::AlarmKind;
-use raft_kv_core::raft::{Change, Goal, Member};
-use raft_kv_core::replica::Input;
+use raft_kv_consensus::{Change, Goal, Member};
+use raft_kv_protocol::announcement::Intent;
+use raft_kv_protocol::api::Alarm;
+use raft_kv_protocol::error::AlarmKind;
+use raft_kv_replica::Input;
 use std::time::Duration;
 
 impl Run<'_> {

@@ -9,9 +9,9 @@ use crate::disk::pages::Pages;
 use crate::disk::{Disk, Found, SECTOR_BYTES};
 use crate::faults::CorruptionKind;
 use crate::random::{Purpose, Random};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::EntryId;
-use raft_kv_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Tail};
+use raft_kv_log::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Tail};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::EntryId;
 use std::ops::Range;
 
 /// The location of a log record.

@@ -4,9 +4,9 @@ use crate::disk::Disk;
 use crate::disk::pages::Pages;
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::id::Index;
-use raft_kv_core::raft::Entry;
-use raft_kv_core::wal::{LogRange, LogRetention, Run};
+use raft_kv_consensus::Entry;
+use raft_kv_log::wal::{LogRange, LogRetention, Run};
+use raft_kv_protocol::id::Index;
 
 impl Disk {
     /// Recycles the retired segments that `retention` does not keep. Returns the index after which

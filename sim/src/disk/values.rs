@@ -5,12 +5,12 @@
 //! the node reads [within](with_bad_bytes) its own work. The checker reads the intact bytes.
 
 use crate::random::Random;
-use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, ReadFault, Sink};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::files::{Directory, FileId, FileKind, MemoryDirectory, SharedFile};
-use raft_kv_core::id::Revision;
-use raft_kv_core::store::Store;
-use raft_kv_core::store::journal::StoreFiles;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::Revision;
+use raft_kv_store::Store;
+use raft_kv_store::blocks::{Corrupt, NoSpace, ReadAt, ReadFault, Sink};
+use raft_kv_store::files::{Directory, FileId, FileKind, MemoryDirectory, SharedFile};
+use raft_kv_store::journal::StoreFiles;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;

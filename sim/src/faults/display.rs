@@ -3,8 +3,8 @@
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::faults::lock::LockAction;
 use crate::faults::{Command, CorruptionKind, MessageAction};
-use raft_kv_core::raft::Goal;
-use raft_kv_core::time::micros;
+use raft_kv_consensus::Goal;
+use raft_kv_protocol::time::micros;
 use std::fmt;
 
 impl fmt::Display for Command {

@@ -1,7 +1,7 @@
 //! The commands for the two scripted lock clients.
 
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::text;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::text;
 use serde::{Deserialize, Serialize};
 
 /// Identifies a lock client.

@@ -3,9 +3,9 @@
 use crate::faults::{Command, CorruptionKind};
 use crate::options::{Fault, Options};
 use crate::random::{Purpose, Random};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Goal;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Goal;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

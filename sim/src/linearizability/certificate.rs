@@ -8,10 +8,10 @@
 //! log must have been requested by a client.
 
 use crate::linearizability::{Call, Operation, Outcome};
-use raft_kv_core::api::Condition;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::order::Order as _;
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{Index, Revision};
+use raft_kv_protocol::order::Order as _;
 use std::collections::BTreeMap;
 
 /// A set or delete that changed its key according to the committed log.

@@ -1,10 +1,10 @@
 //! A backtracking search for a linearization of the operations on one key.
 
 use crate::linearizability::{Call, Operation, Outcome, Violation};
-use raft_kv_core::api::Condition;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::Revision;
-use raft_kv_core::order::Order as _;
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::order::Order as _;
 use std::collections::BTreeSet;
 
 /// The step limit for one key. Reaching it takes a few seconds and a few hundred megabytes of

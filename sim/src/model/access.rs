@@ -4,14 +4,14 @@
 //! were granted, and tests single keys against each.
 
 use crate::model::keys::{Keys, contains};
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     ACCESS_VERSION, Access, AuthChange, AuthInfo, AuthQuery, Caller, KeyRange, Name, Op,
     OwnerFilter, Permission, Read, Txn, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::AuthError;
-use raft_kv_core::id::LeaseId;
-use raft_kv_core::order::Order as _;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::AuthError;
+use raft_kv_protocol::id::LeaseId;
+use raft_kv_protocol::order::Order as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 const ROOT: &str = "root";

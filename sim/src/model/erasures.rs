@@ -1,10 +1,10 @@
 //! What the purges of keys leave of the model's history.
 
 use crate::model::{Model, State, contains};
-use raft_kv_core::api::{Item, Op, OpResult, Range, Read, Txn, TxnResult};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::api::{Item, Op, OpResult, Range, Read, Txn, TxnResult};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::Reply;
 
 impl Model {
     /// The revision of the first purge up to `state` that has erased the value of `item`.

@@ -1,12 +1,12 @@
 //! The model's keys at one revision: ranges, comparisons and changes.
 
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Compare, Item, KeyChange, KeyRange, Range, RangeResult, Relation, RevisionBounds, SortBy,
     Target,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{ClaimId, LeaseId, Revision};
-use raft_kv_core::order::Order as _;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{ClaimId, LeaseId, Revision};
+use raft_kv_protocol::order::Order as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

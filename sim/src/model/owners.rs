@@ -1,11 +1,11 @@
 //! The model's lists of leases by owner, and the interval of its ticks.
 
 use crate::model::{ITEM_BYTES, LEASE_GAP_MAX_US, Model, SECOND_US, State};
-use raft_kv_core::api::{LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage};
-use raft_kv_core::error::Limit;
-use raft_kv_core::id::LeaseId;
-use raft_kv_core::order::Order as _;
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::api::{LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage};
+use raft_kv_protocol::error::Limit;
+use raft_kv_protocol::id::LeaseId;
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::request::Reply;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

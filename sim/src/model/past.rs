@@ -1,17 +1,17 @@
 //! The model's answers to reads of the past: changes with their stamps, usage, and the log.
 
 use crate::model::{Model, State, contains, keys, size};
-use raft_kv_core::api::{
+use raft_kv_consensus::{Entry, Payload};
+use raft_kv_protocol::api::{
     AuthChange, Caller, ChangePage, ChangeQuery, Command, Item, KeyHistory, LogPage, Moment, Point,
     PrefixUsage, Range, RangeResult, Read, StampedChange, UNDO_VERSION, Usage, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::order::Order as _;
-use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::time::{CLOCK_TOLERANCE, UnixTime};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Index, Revision};
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::request::{Reply, Response};
+use raft_kv_protocol::time::{CLOCK_TOLERANCE, UnixTime};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

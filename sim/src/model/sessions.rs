@@ -1,9 +1,9 @@
 //! The model's deduplication of retried writes (thesis §6.3).
 
-use raft_kv_core::api::{AuthChange, Name, Session, Write};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Index;
-use raft_kv_core::request::Response;
+use raft_kv_protocol::api::{AuthChange, Name, Session, Write};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Index;
+use raft_kv_protocol::request::Response;
 
 /// The sessions that the store must remember.
 #[derive(Clone, Debug)]

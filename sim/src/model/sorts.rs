@@ -5,11 +5,13 @@
 //! large although its reply would fit (seed 138044142).
 
 use crate::model::{Model, contains};
-use raft_kv_core::api::{Op, OpResult, Range, RangeResult, Read, SortBy, Txn, TxnResult, Write};
-use raft_kv_core::config::SMALL_BYTES_MAX;
-use raft_kv_core::error::Error;
-use raft_kv_core::order::Order as _;
-use raft_kv_core::request::{Reply, Response};
+use raft_kv_protocol::api::{
+    Op, OpResult, Range, RangeResult, Read, SortBy, Txn, TxnResult, Write,
+};
+use raft_kv_protocol::config::SMALL_BYTES_MAX;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::request::{Reply, Response};
 
 impl Model {
     /// Whether `response` rightly refuses `read` for the memory of a sort.

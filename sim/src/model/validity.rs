@@ -4,14 +4,14 @@
 //! all flaws; a node may report any one of them. The bounds are repeated here on purpose.
 
 use crate::model::keys::contains;
-use raft_kv_core::api::{
+use raft_kv_consensus::{Change, Member};
+use raft_kv_protocol::api::{
     AuthChange, AuthQuery, KeyRange, Op, OwnerFilter, Read, Target, Txn, Watch, Write,
 };
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{Change, Member};
-use raft_kv_core::request::Request;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::request::Request;
 
 pub(crate) const TXNS_MAX: usize = 128;
 pub(crate) const DEPTH_MAX: usize = 30;

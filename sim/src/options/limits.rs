@@ -1,7 +1,7 @@
 //! How a seed varies the replicas' size limits.
 
 use crate::random::{Purpose, Random};
-use raft_kv_core::config::{Limits, Retention, ValueLimits};
+use raft_kv_protocol::config::{Limits, Retention, ValueLimits};
 use std::time::Duration;
 
 /// Draws the limits of a run. A seed without store clients leaves those of queries, watches

@@ -6,7 +6,7 @@
 
 use crate::options::{Focus, Options};
 use crate::random::{Purpose, Random};
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

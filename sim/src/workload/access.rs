@@ -1,17 +1,16 @@
 //! Random callers, and the requests of an administrator who keeps changing their permissions.
 
-use crate::model::validity::NAME_BYTES_MAX;
-use crate::model::validity::{CLIENT_TOKEN_KEY, accepts_certificates};
+use crate::model::validity::{CLIENT_TOKEN_KEY, NAME_BYTES_MAX, accepts_certificates};
 use crate::random::Random;
 use crate::workload::requests::unusual_keys;
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Access, AuthChange, AuthQuery, Caller, KeyRange, Name, Permission, ROOT, Secret,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::replica::LoginSetup;
-use raft_kv_core::store::auth::Auth;
-use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::{Instant, UnixTime};
+use raft_kv_replica::LoginSetup;
+use raft_kv_store::auth::Auth;
 
 /// Returns a caller. A token may be outdated, because `auth` is what some node has applied.
 pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {

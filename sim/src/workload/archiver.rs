@@ -2,9 +2,9 @@
 
 use crate::checker::{Archive, Report};
 use crate::client::{Action, Api, Context, Requester};
-use raft_kv_core::client::Call;
-use raft_kv_core::request::Reply;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::client::Call;
+use raft_kv_protocol::request::Reply;
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]

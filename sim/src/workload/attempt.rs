@@ -2,10 +2,10 @@
 //! it is pending. This does not affect the simulation.
 
 use crate::network::{Endpoint, Flight, Packet};
-use raft_kv_core::api::Session;
-use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::replica::PeerBody;
-use raft_kv_core::request::Request;
+use raft_kv_protocol::api::Session;
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::request::Request;
+use raft_kv_replica::PeerBody;
 
 /// One attempt of an operation: a request, its forwarding to the leader, and the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

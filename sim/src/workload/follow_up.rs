@@ -5,13 +5,13 @@ use crate::checker::LOCK_NAME;
 use crate::random::Random;
 use crate::sometimes::Point;
 use crate::workload::access;
-use raft_kv_core::api::{AuthChange, Caller, KeyRange, Name, Op, Put, Range, Read, Txn, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::lock::{Place, Tenure};
-use raft_kv_core::id::{LeaseId, NodeId, Revision};
-use raft_kv_core::raft::Change;
-use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::store::auth::Auth;
+use raft_kv_consensus::Change;
+use raft_kv_protocol::api::{AuthChange, Caller, KeyRange, Name, Op, Put, Range, Read, Txn, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::lock::{Place, Tenure};
+use raft_kv_protocol::id::{LeaseId, NodeId, Revision};
+use raft_kv_protocol::request::{Reply, Request};
+use raft_kv_store::auth::Auth;
 
 /// The kind of a successful request, as the point that a fault right after it reaches.
 pub(crate) fn kind_of(request: &Request) -> Option<Point> {

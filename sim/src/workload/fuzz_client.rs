@@ -6,17 +6,17 @@ use crate::options::FuzzOptions;
 use crate::random::{Purpose, Random};
 use crate::workload::access;
 use crate::workload::requests::Generator;
-use raft_kv_core::api::{
+use raft_kv_consensus::RoleName;
+use raft_kv_protocol::api::{
     Alarm, Caller, LeaseBatch, OwnedLeases, OwnerFilter, Read, Session, WatchEvent, WatchId,
     WatchRequest, WatchResponse, Write,
 };
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::AlarmKind;
-use raft_kv_core::id::{ClientId, LeaseId, Sequence, Ticket};
-use raft_kv_core::raft::RoleName;
-use raft_kv_core::replica::Replica;
-use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::Store;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::AlarmKind;
+use raft_kv_protocol::id::{ClientId, LeaseId, Sequence, Ticket};
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_replica::Replica;
+use raft_kv_store::Store;
 use std::collections::BTreeSet;
 use std::ops::Range;
 

@@ -4,12 +4,12 @@ use crate::checker::Report;
 use crate::client::{Api, Context, Requester};
 use crate::random::Random;
 use crate::workload::requests::Generator;
-use raft_kv_core::api::{Item, Range, RangeResult, Read, SortBy};
-use raft_kv_core::client::{Call, Pages};
-use raft_kv_core::config::Limits;
-use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::{Item, Range, RangeResult, Read, SortBy};
+use raft_kv_protocol::client::{Call, Pages};
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::request::{Reply, Request};
+use raft_kv_protocol::time::Instant;
+use raft_kv_store::Store;
 use std::time::Duration;
 
 /// One range, and the items of its pages so far.

@@ -6,13 +6,13 @@
 pub use crate::faults::lock::{LockAction, LockClientId};
 
 use crate::client::{Api, Context, Lease, Requester, Runner};
-use raft_kv_core::api::{Op, Put, Txn};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::Call;
-use raft_kv_core::client::lock::{Acquire, Place};
-use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::request::Reply;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::{Op, Put, Txn};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::Call;
+use raft_kv_protocol::client::lock::{Acquire, Place};
+use raft_kv_protocol::id::{LeaseId, Revision};
+use raft_kv_protocol::request::Reply;
+use raft_kv_protocol::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -2,11 +2,11 @@
 
 use crate::checker::{LOCK_NAME, LockReport, Report};
 use crate::client::{Api, Context, Requester, Stream};
-use raft_kv_core::api::Item;
-use raft_kv_core::client::Call;
-use raft_kv_core::client::lock::{Observation, Tenure};
-use raft_kv_core::request::Reply;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::Item;
+use raft_kv_protocol::client::Call;
+use raft_kv_protocol::client::lock::{Observation, Tenure};
+use raft_kv_protocol::request::Reply;
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]

@@ -8,11 +8,11 @@ use crate::checker::{Property, ensure};
 use crate::client::{Action, Api, Context, Requester};
 use crate::options::TTL_MAX;
 use crate::sometimes::Point;
-use raft_kv_core::api::{LeaseBatch, Write};
-use raft_kv_core::client::{Call, OpenRenewal, RenewalStream};
-use raft_kv_core::id::LeaseId;
-use raft_kv_core::request::Reply;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::{LeaseBatch, Write};
+use raft_kv_protocol::client::{Call, OpenRenewal, RenewalStream};
+use raft_kv_protocol::id::LeaseId;
+use raft_kv_protocol::request::Reply;
+use raft_kv_protocol::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

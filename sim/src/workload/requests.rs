@@ -10,14 +10,14 @@ use crate::model::contains;
 use crate::model::validity::conflict;
 use crate::options::{FuzzOptions, TTL_MAX};
 use crate::random::Random;
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     BackupRecord, ChangeQuery, Compare, Delete, Item, KeyRange, Moment, Op, Put, Range, Read,
     Relation, RevisionBounds, SortBy, Target, Txn, Watch, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::UnixTime;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{ClaimId, Index, LeaseId, Revision};
+use raft_kv_protocol::time::UnixTime;
+use raft_kv_store::Store;
 
 /// The keys that these requests write. They sort before the keys of the single-key clients, whose
 /// linearizability check must know every write to its keys.

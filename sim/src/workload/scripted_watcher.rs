@@ -1,9 +1,9 @@
 //! A scripted client that watches one key, and resumes its watch at the node that a command names.
 
 use crate::client::{Api, Context, Stream};
-use raft_kv_core::api::{Item, KeyRange, Watch};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::api::{Item, KeyRange, Watch};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::NodeId;
 use std::collections::VecDeque;
 
 /// The number of received changes that the watcher retains.

@@ -5,11 +5,11 @@ use crate::client::{Api, Context, Requester};
 use crate::sometimes::Point;
 use crate::workload::requests::Generator;
 use crate::workload::{THINK_MIN, access};
-use raft_kv_core::api::{AuthChange, Caller, KeyRange, Op, Put, Range, Read, Txn, Write};
-use raft_kv_core::client::{Call, LeaseTimer};
-use raft_kv_core::error::Error;
-use raft_kv_core::request::{Consistency, Reply, Request, Response};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::{AuthChange, Caller, KeyRange, Op, Put, Range, Read, Txn, Write};
+use raft_kv_protocol::client::{Call, LeaseTimer};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::request::{Consistency, Reply, Request, Response};
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 /// The part that a client plays in authentication.

@@ -3,16 +3,16 @@
 use crate::checker::{PlanReport, Report};
 use crate::client::{Api, Context, Requester};
 use crate::sometimes::Point;
-use raft_kv_core::api::{Author, KeyRange, UNDO_VERSION};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::Call;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::plan::{
+use raft_kv_admin::plan::{
     BatchId, Checkpoint, Filter, Goal, Instruction, Journal, Planner, Selection, Step, Writer,
 };
-use raft_kv_core::request::{Request, Response, TxnLimits};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::{Author, KeyRange, UNDO_VERSION};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::Call;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Request, Response, TxnLimits};
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 /// A plan is given up after this many refusals, because the store may stay full.

@@ -3,13 +3,13 @@
 //! nodes tell it.
 
 use crate::client::{Api, Context, Requester, Stream};
-use raft_kv_core::api::{KeyRange, Op, Put, Read, Txn, Watch};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::Call;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_core::request::Reply;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::{KeyRange, Op, Put, Read, Txn, Watch};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::Call;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{NodeId, Revision};
+use raft_kv_protocol::request::Reply;
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 const ROUNDS: u32 = 3;

@@ -5,9 +5,9 @@ use crate::client::{Api, Context, Stream};
 use crate::options::StoreOptions;
 use crate::workload::requests::Generator;
 use crate::workload::{THINK_MIN, access};
-use raft_kv_core::api::{Caller, Watch, WatchRequest};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::api::{Caller, Watch, WatchRequest};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::NodeId;
 
 /// The number of watches that a client wants.
 const WATCHES: usize = 3;

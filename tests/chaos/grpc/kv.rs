@@ -3,10 +3,6 @@
 use super::nodes::{CALL_TIMEOUT, INVALID_TOKEN, Link, Nodes, below, equals, range_op};
 use super::users::Users;
 use crate::value;
-use raft_kv_core::api::Condition;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
 use raft_kv_etcd_api::etcdserverpb::compare::TargetUnion;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::request_op::Request;
@@ -14,6 +10,10 @@ use raft_kv_etcd_api::etcdserverpb::response_op::Response as Answer;
 use raft_kv_etcd_api::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
 use raft_kv_sim::linearizability::{Call, Outcome};
 use std::error::Error as _;
 use std::time::Duration;

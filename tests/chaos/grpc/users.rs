@@ -6,8 +6,8 @@ use crate::certificates::{self, BY_CERTIFICATE, OUTSIDER};
 use crate::cluster::{FaultyCluster, LONG_TIMEOUT};
 use crate::random::Random;
 use raft_kv_client::{Client, ClientError};
-use raft_kv_core::api::{Access, AuthChange, KeyRange, Permission, ROOT, Secret};
 use raft_kv_net::password::{self, random_bytes};
+use raft_kv_protocol::api::{Access, AuthChange, KeyRange, Permission, ROOT, Secret};
 use std::path::Path;
 use std::sync::LazyLock;
 

@@ -2,9 +2,9 @@
 //! crate `todc-utils`, which uses the same algorithm as Porcupine. Only the specification of a key
 //! is ours, and it shares no code with that of our own checker.
 
-use raft_kv_core::api::Condition;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::Revision;
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::Revision;
 use raft_kv_sim::linearizability::{Call, Operation, Outcome};
 use std::cell::Cell;
 use std::rc::Rc;

@@ -4,7 +4,7 @@
 use super::data::Data;
 use super::values::Values;
 use crate::random::Random;
-use raft_kv_core::wire::Frame;
+use raft_kv_protocol::wire::Frame;
 use serde::de::value::{Error, MapDeserializer};
 use serde::de::{
     DeserializeSeed, EnumAccess, Error as _, IntoDeserializer as _, SeqAccess, VariantAccess,

@@ -9,8 +9,8 @@ use super::cluster::PASSWORD;
 use super::data::{self, Data, PREFIX, range_end};
 use super::payload::SERIAL;
 use crate::random::Random;
-use raft_kv_core::api::LeaseBatch;
-use raft_kv_core::config::TXN_OPS_DEFAULT;
+use raft_kv_protocol::api::LeaseBatch;
+use raft_kv_protocol::config::TXN_OPS_DEFAULT;
 
 /// The most elements in all lists of one request, and their deepest nesting.
 const ELEMENTS_MAX: usize = 6_000;

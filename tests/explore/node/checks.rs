@@ -5,8 +5,8 @@ use crate::bounds::NODES_MAX;
 use crate::chain::ChainId;
 use crate::node::Node;
 use crate::violation::{Check, ensure};
-use raft_kv_core::id::{EntryId, Index, NodeId, Term};
-use raft_kv_core::raft::{AppendResult, Body, Configuration, Log, Message};
+use raft_kv_consensus::{AppendResult, Body, Configuration, Log, Message};
+use raft_kv_protocol::id::{EntryId, Index, NodeId, Term};
 
 /// Checks that the term, vote or entries that an outgoing message reports are on the sender's disk.
 pub(crate) fn check_send(node: &Node, to: NodeId, Message { term, body, .. }: &Message) -> Check {

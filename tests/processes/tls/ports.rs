@@ -3,7 +3,7 @@
 use super::*;
 use crate::harness::{Port, binary, node_command};
 use raft_kv_client::{Client, ConnectOptions, Monitor};
-use raft_kv_core::request::Request;
+use raft_kv_protocol::request::Request;
 use rcgen::{
     CertificateRevocationListParams, DnType, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
 };

@@ -1,11 +1,11 @@
 //! The checker detects exceeded limits.
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
-use raft_kv_core::raft::{Body, Configuration, Entry, Mode, Progress, SnapshotMeta};
-use raft_kv_core::time::ClusterTime;
+use raft_kv_consensus::{Body, Configuration, Entry, Mode, Progress, SnapshotMeta};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
+use raft_kv_protocol::time::ClusterTime;
 use raft_kv_sim::checker::Property;
 
 #[test]

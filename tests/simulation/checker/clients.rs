@@ -1,10 +1,10 @@
 //! The checker detects wrong responses to clients.
 
 use crate::checker::fixture::{Fixture, Node, configuration, set, violated, voters, written};
-use raft_kv_core::api::{Condition, ReplicaCount};
-use raft_kv_core::id::{Revision, Ticket};
-use raft_kv_core::replica::Effects;
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::api::{Condition, ReplicaCount};
+use raft_kv_protocol::id::{Revision, Ticket};
+use raft_kv_protocol::request::Reply;
+use raft_kv_replica::Effects;
 use raft_kv_sim::checker::Property;
 use raft_kv_sim::linearizability::{Call, Operation, Outcome};
 

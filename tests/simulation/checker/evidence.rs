@@ -1,14 +1,14 @@
 //! The checker detects reads and commits that the delivered messages do not justify.
 
 use crate::checker::fixture::{Fixture, Node, send_effects, violated};
-use raft_kv_core::config::Timing;
-use raft_kv_core::id::{
+use raft_kv_consensus::{AppendResult, Body, Durable, HardState};
+use raft_kv_protocol::config::Timing;
+use raft_kv_protocol::id::{
     EntryId, Incarnation, Index, NodeId, Revision, Round, StreamId, Term, Ticket,
 };
-use raft_kv_core::raft::{AppendResult, Body, Durable, HardState};
-use raft_kv_core::replica::{Effects, Envelope};
-use raft_kv_core::request::Reply;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::request::Reply;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Effects, Envelope};
 use raft_kv_sim::checker::{Check, Property, Stamp};
 use std::time::Duration;
 

@@ -1,18 +1,20 @@
 //! A fake three-node cluster whose states a test builds by hand and shows to the checker.
 
-use raft_kv_core::api::{Command, Condition, OpResult, Receipt, ReplicaCount, TxnResult, Write};
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, WriteSeq};
-use raft_kv_core::raft::{
+use raft_kv_consensus::{
     Body, Configuration, Durable, Entry, HardState, Log, Member, Message, Payload, Progress,
 };
-use raft_kv_core::replica::{Effects, Envelope, Freshness, PeerBody};
-use raft_kv_core::request::Reply;
-use raft_kv_core::store::Store;
-use raft_kv_core::time::{ClusterTime, Instant};
-use raft_kv_core::wal::DiskWrite;
+use raft_kv_log::wal::DiskWrite;
+use raft_kv_protocol::api::{
+    Command, Condition, OpResult, Receipt, ReplicaCount, TxnResult, Write,
+};
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, WriteSeq};
+use raft_kv_protocol::request::Reply;
+use raft_kv_protocol::time::{ClusterTime, Instant};
+use raft_kv_replica::{Effects, Envelope, Freshness, PeerBody};
 use raft_kv_sim::Sometimes;
 use raft_kv_sim::checker::{Check, Checker, Property, View};
+use raft_kv_store::Store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 

@@ -1,8 +1,8 @@
 //! The checker detects unsafe membership changes, and quorums that count the wrong nodes.
 
 use crate::checker::fixture::{Fixture, Node, configuration, entry, violated, voters};
-use raft_kv_core::id::{Incarnation, NodeId};
-use raft_kv_core::raft::{Configuration, Goal, Member};
+use raft_kv_consensus::{Configuration, Goal, Member};
+use raft_kv_protocol::id::{Incarnation, NodeId};
 use raft_kv_sim::checker::Property;
 
 #[test]

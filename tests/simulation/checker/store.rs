@@ -1,15 +1,17 @@
 //! The checker detects wrong behaviour of the store that the bugs in tests/store-bugs do not cause.
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated, written};
-use raft_kv_core::api::{Caller, Command, Condition, Op, Put, RangeResult, Read, Settings, Write};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, LeaseId, NodeId, Revision, Ticket};
-use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::replica::Effects;
-use raft_kv_core::request::{Consistency, Reply, Request};
-use raft_kv_core::store::Store;
-use raft_kv_core::time::{ClusterTime, Instant};
+use raft_kv_consensus::{Entry, Payload};
+use raft_kv_protocol::api::{
+    Caller, Command, Condition, Op, Put, RangeResult, Read, Settings, Write,
+};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Index, LeaseId, NodeId, Revision, Ticket};
+use raft_kv_protocol::request::{Consistency, Reply, Request};
+use raft_kv_protocol::time::{ClusterTime, Instant};
+use raft_kv_replica::Effects;
 use raft_kv_sim::checker::{Check, Property};
+use raft_kv_store::Store;
 
 /// Commits a lease of 2 s, then one tick for each pair of a timestamp and a true time in ms.
 fn tick(times: &[(u64, u64)]) -> Check {

@@ -5,15 +5,15 @@
 
 pub mod sweep;
 
-use raft_kv_core::api::Caller;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket, WriteSeq};
-use raft_kv_core::raft::{Durable, Entry, Member};
-use raft_kv_core::replica::storage::{CloneHolder, StorageInput};
-use raft_kv_core::replica::{Config, Envelope, Fetch, Fetched, Input, Replica};
-use raft_kv_core::request::Request;
-use raft_kv_core::time::Instant;
-use raft_kv_core::wal::{DiskWrite, LogRange, Snapshot, snapshot};
+use raft_kv_consensus::{Durable, Entry, Member};
+use raft_kv_log::wal::{DiskWrite, LogRange, Snapshot, snapshot};
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{EntryId, Incarnation, NodeId, Ticket, WriteSeq};
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::storage::{CloneHolder, StorageInput};
+use raft_kv_replica::{Config, Envelope, Fetch, Fetched, Input, Replica};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A node's disk. The default is an empty one, and `()` is one that keeps nothing.

@@ -2,7 +2,7 @@
 
 use super::dom::{self, Result};
 use super::{handle, notice};
-use raft_kv_core::order::Order as _;
+use raft_kv_protocol::order::Order as _;
 use wasm_bindgen::JsCast;
 use web_sys::js_sys::{Array, encode_uri_component};
 use web_sys::{

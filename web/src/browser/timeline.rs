@@ -9,7 +9,7 @@ use crate::simulation::branches::Branches;
 use crate::simulation::selection::Selection;
 use crate::view::builder::timeline as builder;
 use crate::view::scene::timeline::{Timeline, Window};
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::time::{Instant, micros};
 use std::time::Duration;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, Event, KeyboardEvent, PointerEvent};

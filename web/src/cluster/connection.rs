@@ -7,11 +7,11 @@ mod socket;
 
 use super::seed::Seed;
 use crate::browser::{dom, handle};
-use raft_kv_core::api::{Name, Secret};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::health::Failure;
-use raft_kv_core::id::{ClusterId, Index, NodeId};
-use raft_kv_core::wire::{Credentials, Frame, Hello, VERSION};
+use raft_kv_admin::health::Failure;
+use raft_kv_protocol::api::{Name, Secret};
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::id::{ClusterId, Index, NodeId};
+use raft_kv_protocol::wire::{Credentials, Frame, Hello, VERSION};
 use socket::{Socket, SocketEvent};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};

@@ -11,7 +11,7 @@ use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
 use crate::render;
 use crate::view::options::ViewOptions;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use std::time::Duration;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, Event, MouseEvent};

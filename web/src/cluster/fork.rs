@@ -8,10 +8,10 @@ use crate::simulation::role::Role;
 use crate::simulation::run::Run;
 use crate::view::layout::NODES_MAX;
 use crate::view::query;
-use raft_kv_core::health::{ClusterState, Fault, Member};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{Goal, Raft};
-use raft_kv_core::replica::Replica;
+use raft_kv_admin::health::{ClusterState, Fault, Member};
+use raft_kv_consensus::{Goal, Raft};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_replica::Replica;
 use raft_kv_sim::Command;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::panels::banner;
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
-use raft_kv_core::health::{Health, Level};
+use raft_kv_admin::health::{Health, Level};
 use web_sys::Element;
 
 /// The three places that show the health.

@@ -5,10 +5,10 @@
 use super::connection::{self, Connection, LoginState, Pool};
 use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
-use raft_kv_core::api::{Name, Secret};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::health::capitalize;
-use raft_kv_core::wire::{Credentials, Frame};
+use raft_kv_admin::health::capitalize;
+use raft_kv_protocol::api::{Name, Secret};
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::wire::{Credentials, Frame};
 use web_sys::{Element, Event};
 
 /// Shows the form whenever a node demands a log-in.

@@ -6,7 +6,7 @@
 //! excerpts -> logs
 //! ```
 //!
-//! The present state and its health come from [`raft_kv_core::health`], which `raft-cli` shares.
+//! The present state and its health come from [`raft_kv_admin::health`], which `raft-cli` shares.
 
 pub mod clients;
 pub mod elections;

@@ -2,13 +2,13 @@
 
 use super::model::format;
 use super::model::node_history::{NodeHistories, TIME_MAX_US};
-use raft_kv_core::health::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::Event;
-use raft_kv_core::telemetry::StatusReport;
-use raft_kv_core::telemetry::bundle::{BUNDLE_FORMAT, Bundle};
-use raft_kv_core::telemetry::node_history::{NodeEvent, NodeHistory, Record};
-use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_admin::health::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
+use raft_kv_consensus::Event;
+use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::telemetry::StatusReport;
+use raft_kv_protocol::telemetry::bundle::{BUNDLE_FORMAT, Bundle};
+use raft_kv_protocol::telemetry::node_history::{NodeEvent, NodeHistory, Record};
+use raft_kv_protocol::time::{Instant, UnixTime};
 use raft_kv_sim::trace::{read_report, read_run};
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The part of an address after `#cluster/`.
 
 use super::model::node_history::TIME_MAX_US;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 
 /// One of the tab's views.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,10 +9,10 @@ use crate::simulation::role::Role;
 use crate::view::layout::{Layout, NODES_MAX};
 use crate::view::options::ViewOptions;
 use crate::view::scene::{Machine, Membership, Message, Node, Scene};
-use raft_kv_core::health::ClusterState;
-use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::{DiskHealth, Event};
-use raft_kv_core::telemetry::node_history::NodeEvent;
+use raft_kv_admin::health::ClusterState;
+use raft_kv_consensus::{DiskHealth, Event};
+use raft_kv_protocol::id::{Index, NodeId, Term};
+use raft_kv_protocol::telemetry::node_history::NodeEvent;
 
 /// The cluster as it is now.
 pub fn present(state: Option<&ClusterState>, flights: &[Flight], options: &ViewOptions) -> Scene {

@@ -4,8 +4,8 @@ use super::feed::{self, Feed};
 use super::model::format::{self, Clock, LocalDate};
 use super::model::node_history::NodeHistories;
 use super::recording::Recording;
-use raft_kv_core::health::{ClusterState, Health, Level};
-use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_admin::health::{ClusterState, Health, Level};
+use raft_kv_protocol::time::{Instant, UnixTime};
 use std::cell::Cell;
 use web_sys::js_sys::Date;
 

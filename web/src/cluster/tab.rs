@@ -20,7 +20,7 @@ use crate::browser::patch::Region;
 use crate::browser::tab::Tab;
 use crate::browser::{address, notice};
 use crate::simulation::trace;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use std::rc::Rc;
 use web_sys::Element;
 

@@ -1,8 +1,8 @@
 //! A sample of the messages between real nodes, slowed down so that the stage can show them.
 
 use crate::simulation::message::MessageKind;
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::telemetry::{self, StatusReport};
+use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::telemetry::{self, StatusReport};
 
 /// How long a message takes to cross the stage.
 const FLIGHT_MS: f64 = 900.0;

@@ -4,7 +4,7 @@ use crate::simulation::recipe::Recipe;
 use crate::simulation::script::Instruction;
 use crate::simulation::script::condition::Condition;
 use crate::simulation::script::messages::MessageFilter;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 
 /// A sequence of steps on one topic.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use super::lesson::{Choice, Lesson, Panel, Step, Task};
 use crate::simulation::script::condition::{Condition, parse_nodes};
 use crate::simulation::script::messages::MessageFilter;
 use crate::simulation::script::{self, parse_recipe};
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 
 /// Parses the file of the lesson `name`.
 ///

@@ -5,8 +5,8 @@ use super::clip::Clip;
 use super::lesson::{Choice, Lesson, Step, Task};
 use crate::simulation::playback::{Playback, Speed};
 use crate::simulation::run::Run;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::micros;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::micros;
 use std::time::Duration;
 
 /// The default speed, in simulated seconds per real second. A message then takes about 0.7 s.

@@ -1,12 +1,12 @@
 //! The panels of the lessons on watches and locks. Each compares a client's view with the store.
 
 use crate::render::vnode::VNode;
-use raft_kv_core::api::{Item, Read};
-use raft_kv_core::request::Reply;
-use raft_kv_core::store::{Store, WorkBudget};
+use raft_kv_protocol::api::{Item, Read};
+use raft_kv_protocol::request::Reply;
 use raft_kv_sim::display::Abbreviated;
 use raft_kv_sim::lock_client::{LOCK_NAME, LockClient, LockClientId, LockOperation, PROTECTED_KEY};
 use raft_kv_sim::{Node, Sim};
+use raft_kv_store::{Store, WorkBudget};
 
 /// Renders the watcher's connection, and each change to its key with the nodes that delivered it.
 pub(super) fn watch(sim: &Sim) -> VNode {

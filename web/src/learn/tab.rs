@@ -11,7 +11,7 @@ use crate::browser::storage::{self, Completed};
 use crate::browser::tab::Tab;
 use crate::browser::{address, notice, presentation};
 use crate::simulation::link::Link;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, HtmlElement};
 

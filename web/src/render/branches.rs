@@ -2,7 +2,7 @@
 
 use crate::render::vnode::{VNode, decimal};
 use crate::view::scene::timeline::{BranchInfo, Comparison, Timeline};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 
 /// One button per branch, and the comparison. Empty if the run has not branched.
 pub fn draw(timeline: &Timeline) -> Vec<VNode> {

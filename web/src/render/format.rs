@@ -1,7 +1,7 @@
 //! Text and CSS classes that several renderers share.
 
-use raft_kv_core::id::{Index, Term};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::{Index, Term};
+use raft_kv_protocol::time::Instant;
 
 /// The CSS class that gives an element a term's colour. The colours repeat, so the term's number
 /// must be shown too.

@@ -4,8 +4,8 @@ use crate::render::format::{classes, short_index, term_class};
 use crate::render::vnode::VNode;
 use crate::view::scene::logs::{Cell, Row};
 use crate::view::scene::{Membership, Node, Scene};
-use raft_kv_core::health::capitalize;
-use raft_kv_core::id::{EntryId, Index};
+use raft_kv_admin::health::capitalize;
+use raft_kv_protocol::id::{EntryId, Index};
 
 /// From this many nodes on, each cell has a single line.
 const DENSE_ROWS_MIN: usize = 7;

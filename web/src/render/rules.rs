@@ -2,7 +2,7 @@
 
 use crate::render::vnode::VNode;
 use crate::view::builder::rules::{MarkedRule, Rules};
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 
 const STATE: &str = "On disk before any reply: currentTerm, votedFor and the log. In memory: \
                      commitIndex, lastApplied, and a leader’s nextIndex and matchIndex for each \

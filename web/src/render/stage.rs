@@ -74,7 +74,7 @@ mod tests {
     use crate::simulation::selection::Selection;
     use crate::view::builder;
     use crate::view::options::ViewOptions;
-    use raft_kv_core::id::NodeId;
+    use raft_kv_protocol::id::NodeId;
 
     /// Asserts that each element which `patch` marks as unchanged is equal in the `old` and `new`
     /// pictures, apart from a position that the patch sets. Returns the number of such elements.

@@ -13,7 +13,7 @@ use crate::simulation::record::{REQUEST_ROWS, RequestSpan};
 use crate::view::geometry::{Point, Rect};
 use crate::view::scene::timeline::{Flag, Lane, Omission};
 use plot::{LEFT, TOP};
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::time::{Instant, micros};
 
 /// The smallest distance between two ticks of the axis, in pixels.
 const TICK_SPACING_MIN: f64 = 72.0;

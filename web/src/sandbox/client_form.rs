@@ -1,7 +1,7 @@
 //! The form with which the user sends client requests.
 
 use crate::browser::dom::{self, Result};
-use raft_kv_core::api::Condition;
+use raft_kv_protocol::api::Condition;
 use raft_kv_sim::Command;
 use web_sys::Element;
 

@@ -2,7 +2,7 @@
 
 use crate::view::narration;
 use crate::view::scene::Scene;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 
 /// The minimum time for which a text stays during playback, so that it can be read.
 const HOLD_MS: f64 = 1_400.0;

@@ -11,7 +11,7 @@ use crate::simulation::run::Run;
 use crate::simulation::search::{self, Task};
 use crate::view::builder;
 use crate::view::scene::Scene;
-use raft_kv_core::raft::Extensions;
+use raft_kv_consensus::Extensions;
 use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
 use web_sys::Element;
 use web_sys::js_sys::Math;

@@ -9,7 +9,7 @@ use crate::simulation::playback::{Playback, Speed};
 use crate::simulation::recipe::Recipe;
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use raft_kv_sim::Command;
 use std::time::Duration;
 

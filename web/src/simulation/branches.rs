@@ -7,8 +7,8 @@ pub use codec::Fork;
 use crate::simulation::recipe::{Recipe, STEPS_MAX};
 use crate::simulation::run::Run;
 use codec::{SavedBranch, SavedBranches};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;
 
 /// The number of branches kept. After its fork, each has its own record and checkpoints.

@@ -1,7 +1,7 @@
 //! The what-if bugs: classic Raft bugs that a user can inject into the simulated nodes, one at a
 //! time. They are compiled into the page, but never into a real node.
 
-use raft_kv_core::injected::Bug;
+use raft_kv_consensus::internal::injected::Bug;
 
 /// A bug that a user can turn on.
 #[derive(Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use crate::simulation::bugs::{InjectedBug, Scenario};
 use crate::simulation::recipe::Recipe;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 
 /// A short run that ends when the client observes the harm that a bug does.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,10 +4,10 @@
 use crate::simulation::event::{EventKind, RunEvent};
 use crate::simulation::role::{Role, RoleSpan};
 use crate::simulation::text::{self, Readable};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::{Event, StepDownReason, VoteRejection};
-use raft_kv_core::request::Response;
+use raft_kv_consensus::{Event, StepDownReason, VoteRejection};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Index, NodeId, Term};
+use raft_kv_protocol::request::Response;
 use raft_kv_sim::trace::{Line, TraceEvent};
 use raft_kv_sim::{Command, Endpoint, Node, Packet, Sim};
 

@@ -1,9 +1,9 @@
 //! The entries of the events list, and the conditions on which playback pauses.
 
-use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::Event;
-use raft_kv_core::request::Response;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Event;
+use raft_kv_protocol::id::{Index, NodeId, Term};
+use raft_kv_protocol::request::Response;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::trace::TraceEvent;
 use raft_kv_sim::{Command, Packet};
 

@@ -1,6 +1,6 @@
 //! Access to the core's bug injection, which is one global setting.
 
-use raft_kv_core::injected::Bug;
+use raft_kv_consensus::internal::injected::Bug;
 
 /// Whether this build can inject bugs. The page is always built with `--cfg injected_bugs`.
 pub const AVAILABLE: bool = cfg!(injected_bugs);
@@ -12,7 +12,7 @@ pub(super) fn with<T>(bug: Option<Bug>, action: impl FnOnce() -> T) -> T {
 
     static LOCK: Mutex<()> = Mutex::new(());
     let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
-    raft_kv_core::injected::inject(bug);
+    raft_kv_consensus::internal::injected::inject(bug);
     action()
 }
 

@@ -13,7 +13,7 @@ use crate::simulation::play::Play;
 use crate::simulation::recipe::{self, Recipe};
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use std::fmt;
 use std::sync::LazyLock;
 

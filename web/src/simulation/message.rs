@@ -1,8 +1,8 @@
 //! Classifies the simulator's messages for display.
 
-use raft_kv_core::id::{Index, Term};
-use raft_kv_core::raft::{AppendResult, Body, Message, Role};
-use raft_kv_core::replica::PeerBody;
+use raft_kv_consensus::{AppendResult, Body, Message, Role};
+use raft_kv_protocol::id::{Index, Term};
+use raft_kv_replica::PeerBody;
 use raft_kv_sim::linearizability::Outcome;
 use raft_kv_sim::{Endpoint, Flight, Node, Packet, Sim};
 

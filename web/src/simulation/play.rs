@@ -2,7 +2,7 @@
 
 use crate::simulation::injection;
 use crate::simulation::recipe::Recipe;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Sim;
 
 /// The state of a recipe after some steps. Every method must be given the same recipe.

@@ -2,7 +2,7 @@
 
 use crate::simulation::event::PauseWhen;
 use crate::simulation::run::Run;
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::time::{Instant, micros};
 use raft_kv_sim::Node;
 use std::fmt;
 use std::ops::RangeInclusive;

@@ -10,10 +10,10 @@ pub use timing::Timing;
 use crate::simulation::bugs::{self, InjectedBug};
 use crate::simulation::injection;
 use codec::format_command;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::injected::Bug;
-use raft_kv_core::raft::Extensions;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Extensions;
+use raft_kv_consensus::internal::injected::Bug;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
 use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options, Sim};
@@ -261,8 +261,8 @@ fn parse_timed_command(text: &str) -> Option<(Instant, Command)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::api::Condition;
-    use raft_kv_core::raft::Goal;
+    use raft_kv_consensus::Goal;
+    use raft_kv_protocol::api::Condition;
     use raft_kv_sim::MessageAction;
     use raft_kv_sim::lock_client::{LockAction, LockClientId};
     use std::time::Duration;

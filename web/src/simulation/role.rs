@@ -1,8 +1,8 @@
 //! A node's role, at one instant and over time.
 
-use raft_kv_core::id::Term;
-use raft_kv_core::raft::{self, Raft};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::{self as raft, Raft};
+use raft_kv_protocol::id::Term;
+use raft_kv_protocol::time::Instant;
 
 /// A node's Raft role, or the reason why it has none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,9 +11,9 @@ use crate::simulation::play::{Next, Play};
 use crate::simulation::recipe::Recipe;
 use crate::simulation::record::{Arrow, Record};
 use checkpoints::{Checkpoints, State};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Durable;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Durable;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::{Command, Sim};
 
 /// How many steps to look ahead for a key event. An idle cluster never has another.

@@ -1,6 +1,6 @@
 //! The parts of a cluster that a user can select.
 
-use raft_kv_core::id::{Index, NodeId};
+use raft_kv_protocol::id::{Index, NodeId};
 use std::fmt;
 
 /// A selected part of the cluster. Displayed as in a link: `node-3`, `link-1-2`.

@@ -3,11 +3,11 @@
 //! Most of their `Display` output suits the page. This module replaces only the notation that a
 //! newcomer would not know, such as `3@t2`, `1->2`, microseconds and rates per million.
 
-use raft_kv_core::api::TxnResult;
-use raft_kv_core::id::{EntryId, NodeId};
-use raft_kv_core::raft::VoteRejection;
-use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::time::micros;
+use raft_kv_consensus::VoteRejection;
+use raft_kv_protocol::api::TxnResult;
+use raft_kv_protocol::id::{EntryId, NodeId};
+use raft_kv_protocol::request::{Reply, Response};
+use raft_kv_protocol::time::micros;
 use raft_kv_sim::display::{Abbreviated, DisplayCondition, DisplayResponse};
 use raft_kv_sim::linearizability::{Call, Operation};
 use raft_kv_sim::{Command, MessageAction, Property, Violation};

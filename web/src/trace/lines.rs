@@ -2,7 +2,7 @@
 
 use super::replay::Replay;
 use raft_kv_check::{NodeId, Trace};
-use raft_kv_core::order::Order as _;
+use raft_kv_protocol::order::Order as _;
 
 /// The most lines of other output that are listed, which bounds the memory.
 const OTHER_LINES_MAX: usize = 2_000_000;

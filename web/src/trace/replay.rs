@@ -4,8 +4,8 @@ use super::lines::Lines;
 use crate::simulation::role::{Role, RoleSpan};
 use crate::view::layout::NODES_MAX;
 use raft_kv_check::{self as check, Body, Checking, Event, Log, ParseError, Run, Suite, Trace};
-use raft_kv_core::id::Term;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::Term;
+use raft_kv_protocol::time::Instant;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -11,7 +11,7 @@ use crate::view::options::ViewOptions;
 use crate::view::scene::logs::{Cell, Logs, Progress, Row};
 use crate::view::scene::{Message, Node, Scene};
 use raft_kv_check::{self as check, Body, Event, State};
-use raft_kv_core::id::{EntryId, Index, NodeId, Term};
+use raft_kv_protocol::id::{EntryId, Index, NodeId, Term};
 use std::rc::Rc;
 
 /// A message that is never received travels for this many steps.

@@ -15,7 +15,7 @@ use crate::render::logs;
 use crate::simulation::role::Role;
 use crate::view::options::ViewOptions;
 use raft_kv_check::ParseError;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use std::rc::Rc;
 use wasm_bindgen::JsCast;
 use web_sys::js_sys::Reflect;

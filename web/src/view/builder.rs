@@ -23,7 +23,7 @@ use crate::view::layout::Layout;
 use crate::view::scene::menu::Menu;
 use crate::view::scene::{Node, Outlook, Scene};
 use crate::view::{election, query};
-use raft_kv_core::raft::Body;
+use raft_kv_consensus::Body;
 use raft_kv_sim::{Endpoint, Flight, Sim};
 
 /// The maximum number of events in a scene.

@@ -1,6 +1,6 @@
 //! Predicts elections by applying the election restriction (§5.4.1) to the current logs.
 
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use raft_kv_sim::{Node, Sim};
 use std::fmt;
 use std::time::Duration;

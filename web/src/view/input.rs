@@ -3,7 +3,7 @@
 use crate::simulation::recipe::parse_commands;
 use crate::simulation::selection::{Group, Selection};
 use crate::view::scene::Scene;
-use raft_kv_core::id::{Index, NodeId};
+use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_sim::Command;
 
 /// The effect of a click or a key press.

@@ -4,7 +4,7 @@
 //! pixel per unit, so that text stays legible, and gets smaller nodes with fewer labels instead.
 
 use crate::view::geometry::{Point, Rect};
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
 
 /// The largest cluster that the stage is designed for.

@@ -2,10 +2,10 @@
 
 use crate::simulation::run::Run;
 use crate::view::scene::logs::Cell;
-use raft_kv_core::api::{Command, Condition, KeyWrite, Op, Put, Txn, Write};
-use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::{Durable, Entry, Payload};
-use raft_kv_core::replica::Replica;
+use raft_kv_consensus::{Durable, Entry, Payload};
+use raft_kv_protocol::api::{Command, Condition, KeyWrite, Op, Put, Txn, Write};
+use raft_kv_protocol::id::{EntryId, Index, NodeId};
+use raft_kv_replica::Replica;
 use raft_kv_sim::Node;
 use raft_kv_sim::display::Abbreviated;
 use raft_kv_sim::lock_client::PROTECTED_KEY;
@@ -128,7 +128,7 @@ fn txn_label(txn: &Txn) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::api::{Compare, KeyRange, Relation, Target};
+    use raft_kv_protocol::api::{Compare, KeyRange, Relation, Target};
 
     #[test]
     fn transaction_with_one_put_is_labelled_like_a_write() {

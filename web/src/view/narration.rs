@@ -8,7 +8,7 @@ mod replication;
 use crate::simulation::event::{EventKind, RunEvent};
 use crate::simulation::message::MessageKind;
 use crate::view::scene::Scene;
-use raft_kv_core::error::Error;
+use raft_kv_protocol::error::Error;
 use std::time::Duration;
 
 /// How long a rejection stays in the headline, in simulated time.

@@ -2,7 +2,7 @@
 
 use crate::simulation::selection::Selection;
 use crate::view::layout::Viewport;
-use raft_kv_core::id::{Index, NodeId};
+use raft_kv_protocol::id::{Index, NodeId};
 
 /// How a run is shown. These settings never affect the simulation.
 #[derive(Clone, Copy, Debug, PartialEq)]

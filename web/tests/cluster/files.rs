@@ -3,13 +3,13 @@
 use crate::support::{
     NOW, failover_events, health_of, node_history, past_of, run, sample, statuses, trace_of,
 };
-use raft_kv_core::health::Health;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::telemetry::bundle::{
+use raft_kv_admin::health::Health;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::telemetry::bundle::{
     BUNDLE_FORMAT, Bundle, ClockOffset, Diagnostics, NodeReport, NodeSettings,
 };
-use raft_kv_core::telemetry::node_history::NodeHistory;
-use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_protocol::telemetry::node_history::NodeHistory;
+use raft_kv_protocol::time::{Instant, UnixTime};
 use raft_web::cluster::fork::Fork;
 use raft_web::cluster::model::format::Clock;
 use raft_web::cluster::model::load;

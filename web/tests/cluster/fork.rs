@@ -1,9 +1,9 @@
 //! A fork starts in the cluster's state.
 
 use crate::support::{record, run, statuses};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::RoleName;
-use raft_kv_core::request::Status;
+use raft_kv_consensus::RoleName;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::request::Status;
 use raft_web::cluster::fork::Fork;
 use raft_web::simulation::link::Link;
 use raft_web::simulation::run::Run;

@@ -1,12 +1,12 @@
 //! The banner reports every outage, and no false alarm.
 
 use crate::support::{health_of, record, run, statuses};
-use raft_kv_core::error::Limit;
-use raft_kv_core::health::{Failure, Health, Level, Observer};
-use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_core::request::{StateCheckResult, Status};
-use raft_kv_core::telemetry::bundle::{Diagnostics, NodeSettings};
-use raft_kv_core::time::UnixTime;
+use raft_kv_admin::health::{Failure, Health, Level, Observer};
+use raft_kv_protocol::error::Limit;
+use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
+use raft_kv_protocol::request::{StateCheckResult, Status};
+use raft_kv_protocol::telemetry::bundle::{Diagnostics, NodeSettings};
+use raft_kv_protocol::time::UnixTime;
 use std::time::Duration;
 
 /// Repeats the same statuses for `seconds`.

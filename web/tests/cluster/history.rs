@@ -1,11 +1,11 @@
 //! Merging the nodes' histories: order, elections, roles and load.
 
 use crate::support::{NOW, failover_events, follows, node_history, past_of, record, run, sample};
-use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_core::raft::{Configuration, Event, Member, StepDownReason};
-use raft_kv_core::telemetry::mass_delete::MassDelete;
-use raft_kv_core::telemetry::node_history::{NodeEvent, NodeHistory, Sample};
-use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_consensus::{Configuration, Event, Member, StepDownReason};
+use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
+use raft_kv_protocol::telemetry::mass_delete::MassDelete;
+use raft_kv_protocol::telemetry::node_history::{NodeEvent, NodeHistory, Sample};
+use raft_kv_protocol::time::{Instant, UnixTime};
 use raft_web::cluster::model::incidents::Kind;
 use raft_web::cluster::model::load;
 use raft_web::cluster::model::node_history::NodeHistories;

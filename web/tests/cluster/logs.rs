@@ -1,13 +1,13 @@
 //! The live logs: when the nodes are asked, and what is shown of a node that does not respond.
 
 use crate::support::{run, statuses};
-use raft_kv_core::api::Caller;
-use raft_kv_core::fair::Flow;
-use raft_kv_core::health::Observer;
-use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::replica::Input;
-use raft_kv_core::request::{LogExcerpt, Reply, Request};
-use raft_kv_core::time::Instant;
+use raft_kv_admin::health::Observer;
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::request::{LogExcerpt, Reply, Request};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::Input;
+use raft_kv_store::fair::Flow;
 use raft_web::cluster::model::logs::LogSampler;
 use raft_web::cluster::panels::logs;
 use raft_web::simulation::run::Run;

@@ -1,11 +1,11 @@
 //! Sources of statuses and histories.
 
-use raft_kv_core::health::Health;
-use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::Event;
-use raft_kv_core::request::Status;
-use raft_kv_core::telemetry::node_history::{Latency, NodeEvent, NodeHistory, Record, Sample};
-use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_admin::health::Health;
+use raft_kv_consensus::Event;
+use raft_kv_protocol::id::{Index, NodeId, Term};
+use raft_kv_protocol::request::Status;
+use raft_kv_protocol::telemetry::node_history::{Latency, NodeEvent, NodeHistory, Record, Sample};
+use raft_kv_protocol::time::{Instant, UnixTime};
 use raft_web::cluster::model::node_history::NodeHistories;
 use raft_web::cluster::model::replay::Past;
 use raft_web::cluster::recording::Recording;
@@ -92,7 +92,7 @@ pub(crate) fn sample(second: u64, writes: u64, commit_index: u64) -> Sample {
         writes,
         fsync: Some(Latency { count: 1, p50_us: writes, p99_us: 2 * writes }),
         commit_index: Index(commit_index),
-        limit: Some((raft_kv_core::error::Limit::Quota, 1 << 20)),
+        limit: Some((raft_kv_protocol::error::Limit::Quota, 1 << 20)),
         ..Sample::default()
     }
 }

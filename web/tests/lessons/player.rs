@@ -1,6 +1,6 @@
 //! Navigation, tasks, questions and links.
 
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use raft_web::learn::player::{Phase, Player};
 use raft_web::learn::{catalog, narrator};
 

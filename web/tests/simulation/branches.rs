@@ -1,8 +1,8 @@
 //! Forking, evicting and comparing branches, and restoring them from links.
 
 use crate::support::{Rng, position};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::branches::{BRANCHES_MAX, Branch, Branches};

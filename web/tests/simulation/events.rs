@@ -1,7 +1,7 @@
 //! The events list, and the recipe options that affect it.
 
 use crate::support::played;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;
 use raft_web::simulation::branches::Branches;
 use raft_web::simulation::link::Link;

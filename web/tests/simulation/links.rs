@@ -1,8 +1,8 @@
 //! Links and traces. A link is outside input: it is either rejected or playable.
 
 use crate::support::{Rng, played, position};
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options, Property};
 use raft_kv_testbed::sweep;

@@ -1,8 +1,8 @@
 //! Seed search and shrinking.
 
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::{Event, StepDownReason, VoteRejection};
-use raft_kv_core::replica::Replica;
+use raft_kv_consensus::{Event, StepDownReason, VoteRejection};
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_replica::Replica;
 use raft_kv_sim::trace::Line;
 use raft_kv_sim::{Node, Sim};
 use raft_kv_testbed::sweep;
@@ -83,7 +83,7 @@ fn running(sim: &Sim) -> impl Iterator<Item = &Replica> {
 }
 
 fn is_leader(node: &Replica) -> bool {
-    matches!(node.raft().role(), raft_kv_core::raft::Role::Leader(_))
+    matches!(node.raft().role(), raft_kv_consensus::Role::Leader(_))
 }
 
 /// Checks a target from the nodes' states and events, independently of the search's detector.

@@ -1,8 +1,8 @@
 //! Seeking and pausing: every path to a position leads to the same state.
 
 use crate::support::{Rng, position};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::event::{EventKind, PauseWhen};
@@ -145,7 +145,7 @@ fn run_pauses_at_each_condition_also_when_replayed() {
         let mut stops = Vec::new();
         for round in 0..400 {
             let leader = run.sim().nodes().find(|node| {
-                let raft = node.replica().map(raft_kv_core::replica::Replica::raft);
+                let raft = node.replica().map(raft_kv_replica::Replica::raft);
                 raft.is_some_and(|raft| raft.leader() == Some(raft.id()))
             });
             if let Some(leader) = leader.map(raft_kv_sim::Node::id)

@@ -1,7 +1,7 @@
 //! Random inputs and shorthands.
 
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;
 use raft_web::simulation::recipe::{Cluster, Recipe};
 use raft_web::simulation::run::Run;

@@ -6,9 +6,9 @@
 
 use crate::fixture::*;
 use crate::random::{RandomUser, location};
-use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::{Event, Raft, RoleName, VoteRejection};
-use raft_kv_core::replica::Replica;
+use raft_kv_consensus::{Event, Raft, RoleName, VoteRejection};
+use raft_kv_protocol::id::{Index, NodeId, Term};
+use raft_kv_replica::Replica;
 use raft_kv_sim::{Endpoint, Node, Packet};
 use raft_kv_testbed::sweep;
 use raft_web::simulation::event::{EventKind, RunEvent};

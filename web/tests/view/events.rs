@@ -1,8 +1,8 @@
 //! The events that a scene lists.
 
 use crate::fixture::*;
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::time::Instant;
 use raft_web::simulation::describe::VOTER_IS_LEADER;
 use raft_web::simulation::event::{EventKind, PauseWhen, RunEvent};
 use raft_web::simulation::run::Run;

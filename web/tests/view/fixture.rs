@@ -1,8 +1,8 @@
 //! Prepared runs, and helpers that drive them as a user would.
 
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Extensions;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Extensions;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_web::simulation::recipe::{Cluster, Recipe, parse_commands};
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::{Group, Selection};

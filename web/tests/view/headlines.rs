@@ -1,8 +1,8 @@
 //! The headline is true, and its predictions come true.
 
 use crate::fixture::*;
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::time::Instant;
 use raft_web::simulation::event::PauseWhen;
 use raft_web::simulation::run::Run;
 use raft_web::view::narration;

@@ -1,8 +1,8 @@
 //! The inspector's facts about nodes, groups, links and entries.
 
 use crate::fixture::*;
-use raft_kv_core::id::Index;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::Index;
+use raft_kv_protocol::time::Instant;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::search;

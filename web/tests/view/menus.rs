@@ -1,7 +1,7 @@
 //! Each menu item has the effect that it describes.
 
 use crate::fixture::*;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use raft_web::simulation::recipe::format_commands;
 use raft_web::simulation::role::Role;
 use raft_web::simulation::run::Run;

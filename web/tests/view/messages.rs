@@ -1,7 +1,7 @@
 //! The descriptions and positions of messages.
 
 use crate::fixture::*;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use raft_kv_sim::Endpoint;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;

@@ -2,7 +2,7 @@
 //! follow no rules.
 
 use crate::fixture::*;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::recipe::{Cluster, Recipe};
 use raft_web::simulation::run::Run;

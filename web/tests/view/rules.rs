@@ -2,7 +2,7 @@
 
 use crate::fixture::*;
 use crate::random::RandomUser;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::rule::Rule::{self, *};
 use raft_web::simulation::rule::SECTIONS;

@@ -1,7 +1,7 @@
 //! The scene's nodes, logs, membership and partitions.
 
 use crate::fixture::*;
-use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_protocol::id::{Index, NodeId, Term};
 use raft_web::simulation::recipe::Recipe;
 use raft_web::simulation::role::Role;
 use raft_web::simulation::run::Run;

@@ -3,10 +3,10 @@
 use crate::archive::bucket::Listed;
 use crate::archive::name::{self, Kind, TimelineId};
 use crate::error::{BackupError, ErrorKind};
-use raft_kv_core::api::{Moment, Point};
-use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::format_time;
+use raft_kv_protocol::api::{Moment, Point};
+use raft_kv_protocol::id::{Index, Revision};
+use raft_kv_protocol::time::UnixTime;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;

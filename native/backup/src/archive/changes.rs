@@ -6,9 +6,9 @@ use crate::archive::listing::Scope;
 use crate::archive::replay::{Cursor, Failure};
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
-use raft_kv_core::api::{ChangePage, ChangeQuery, Lineage, Moment, Point, StampedChange};
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::Revision;
+use raft_kv_protocol::api::{ChangePage, ChangeQuery, Lineage, Moment, Point, StampedChange};
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::Revision;
 
 /// The changes of a timeline. Pages that follow each other share one replay.
 pub struct Changes {

@@ -7,7 +7,7 @@
 use crate::error::{BackupError, ErrorKind};
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
 use aws_lc_rs::digest::{Context, SHA256};
-use raft_kv_core::config::REQUEST_BYTES_CEILING;
+use raft_kv_protocol::config::REQUEST_BYTES_CEILING;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Write as _};

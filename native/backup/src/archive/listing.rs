@@ -8,9 +8,9 @@ use crate::archive::catalog::{Catalog, Timeline, TimelineSummary, is_after};
 use crate::archive::name::TimelineId;
 use crate::archive::replay::Failure;
 use crate::error::{BackupError, ErrorKind};
-use raft_kv_core::api::{Moment, Point};
-use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::text::shell;
+use raft_kv_protocol::api::{Moment, Point};
+use raft_kv_protocol::id::{Index, Revision};
+use raft_kv_protocol::text::shell;
 
 /// How much of a timeline's log is listed.
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,8 @@
 //! The names of objects, which say all that is needed to plan a restore.
 
-use raft_kv_core::api::Point;
-use raft_kv_core::id::{Incarnation, Index, Revision};
-use raft_kv_core::time::UnixTime;
+use raft_kv_protocol::api::Point;
+use raft_kv_protocol::id::{Incarnation, Index, Revision};
+use raft_kv_protocol::time::UnixTime;
 use std::fmt;
 
 /// Identifies one log.

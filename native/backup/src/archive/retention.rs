@@ -7,8 +7,8 @@ use crate::archive::envelope::is_intact;
 use crate::archive::listing::Scope;
 use crate::archive::name::TimelineId;
 use crate::error::BackupError;
-use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;
+use raft_kv_protocol::time::UnixTime;
 use std::time::Duration;
 
 impl Archive {

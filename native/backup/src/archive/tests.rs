@@ -7,15 +7,14 @@ use crate::archive::{Archive, Gap, Keys};
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
 use age::secrecy::ExposeSecret as _;
-use raft_kv_core::api::{
+use raft_kv_consensus::{Entry, Payload};
+use raft_kv_log::archive::{BackupHeader, encode_segment};
+use raft_kv_log::wal::{Snapshot, snapshot};
+use raft_kv_protocol::api::{
     ChangeQuery, Command, Condition, KeyRange, Lineage, Moment, Point, Segment, Write,
 };
-use raft_kv_core::archive::BackupHeader;
-use raft_kv_core::archive::encode_segment;
-use raft_kv_core::id::{Incarnation, Index, Revision, Term};
-use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::time::{ClusterTime, UnixTime};
-use raft_kv_core::wal::{Snapshot, snapshot};
+use raft_kv_protocol::id::{Incarnation, Index, Revision, Term};
+use raft_kv_protocol::time::{ClusterTime, UnixTime};
 use std::fs::{self, File};
 use std::ops::ControlFlow;
 use std::path::PathBuf;

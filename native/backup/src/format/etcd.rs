@@ -13,8 +13,8 @@ pub(super) use import::decode;
 use super::bbolt::Reader;
 use crate::progress::Progress;
 use prost::Message;
-use raft_kv_core::id::Revision;
 use raft_kv_etcd_api::authpb;
+use raft_kv_protocol::id::Revision;
 use std::fs::File;
 
 /// The names of the buckets.

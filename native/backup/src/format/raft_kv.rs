@@ -1,4 +1,4 @@
-//! The backup file format: a header, a [snapshot](raft_kv_core::wal::snapshot), padding and a
+//! The backup file format: a header, a [snapshot](raft_kv_log::wal::snapshot), padding and a
 //! SHA-256. `docs/formats.md` specifies the bytes.
 
 use super::{
@@ -7,10 +7,10 @@ use super::{
 use crate::content::{Backup, Source};
 use crate::progress::Progress;
 use crate::scratch::Scratch;
-use raft_kv_core::api::CLUSTER_VERSION_MAX;
-use raft_kv_core::archive::BackupHeader;
-use raft_kv_core::wal::Snapshot;
-use raft_kv_core::wal::snapshot::{self, Decoder, Encoder};
+use raft_kv_log::archive::BackupHeader;
+use raft_kv_log::wal::Snapshot;
+use raft_kv_log::wal::snapshot::{self, Decoder, Encoder};
+use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
 use std::io::{self, Read, Seek};
 use std::iter;
 
@@ -143,11 +143,11 @@ mod tests {
     use super::*;
     use crate::format::{Format, decode};
     use aws_lc_rs::digest::{SHA256, digest};
-    use raft_kv_core::api::{Command, Condition, Write};
-    use raft_kv_core::id::{ClusterId, EntryId, Index};
-    use raft_kv_core::raft::SnapshotMeta;
-    use raft_kv_core::store::Store;
-    use raft_kv_core::time::ClusterTime;
+    use raft_kv_consensus::SnapshotMeta;
+    use raft_kv_protocol::api::{Command, Condition, Write};
+    use raft_kv_protocol::id::{ClusterId, EntryId, Index};
+    use raft_kv_protocol::time::ClusterTime;
+    use raft_kv_store::Store;
 
     fn backup(value_bytes: usize) -> Backup {
         let (mut store, time) = (Store::default(), ClusterTime(5));

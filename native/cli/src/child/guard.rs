@@ -4,8 +4,8 @@
 //! time passes, or when the pipe closes. It has a name and a process group of its own, so that a
 //! signal for `raft-cli` or for the command does not reach it.
 
-use raft_kv_core::id::LeaseId;
 use raft_kv_net::clock::since_boot;
+use raft_kv_protocol::id::LeaseId;
 use rustix::process::{
     Pid, Signal, getpgid, kill_process, kill_process_group, test_kill_process_group,
 };

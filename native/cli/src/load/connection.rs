@@ -4,13 +4,13 @@
 use super::Load;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use raft_kv_client::{ClientError, Connection};
-use raft_kv_core::api::{Condition, Read, Session, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{ClientId, Sequence};
-use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::wire::Frame;
 use raft_kv_net::websocket::{self, ConnectionError};
+use raft_kv_protocol::api::{Condition, Read, Session, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{ClientId, Sequence};
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_protocol::wire::Frame;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -2,8 +2,8 @@
 
 use futures_util::future::join_all;
 use raft_kv_client::{ClientError, ConnectOptions};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::NodeId;
 use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::sync::watch;

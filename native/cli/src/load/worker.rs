@@ -4,7 +4,7 @@ use super::connection::{LoadConnection, LoadRequest, LoadResponse};
 use super::leader::Leader;
 use super::{KeyOrder, Load, Operation, Progress, WorkerStats, histogram};
 use raft_kv_client::ClientError;
-use raft_kv_core::bytes::Bytes;
+use raft_kv_protocol::bytes::Bytes;
 use rand_core::{Rng, SeedableRng};
 use rand_pcg::Pcg32;
 use std::collections::{BTreeMap, VecDeque};

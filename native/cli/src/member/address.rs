@@ -2,9 +2,9 @@
 
 use crate::error::CliError;
 use raft_kv_client::{Client, ClientError};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{ClusterId, Index};
-use raft_kv_core::request::{ClusterIdentity, Request, Status, wrong_cluster_message};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{ClusterId, Index};
+use raft_kv_protocol::request::{ClusterIdentity, Request, Status, wrong_cluster_message};
 use std::time::Duration;
 
 /// How long to wait at an address where no node needs to run yet.

@@ -3,9 +3,9 @@
 use crate::output::Output;
 use crate::survey::{NODE_TIMEOUT, Survey};
 use raft_kv_client::Client;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::NotReady;
-use raft_kv_core::request::Status;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::raft::NotReady;
+use raft_kv_protocol::request::Status;
 use std::time::Duration;
 use tokio::time::sleep;
 

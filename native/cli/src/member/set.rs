@@ -5,11 +5,11 @@ use super::{address, execute, identify_new_node, request};
 use crate::error::CliError;
 use crate::output::Output;
 use raft_kv_client::{Client, ClientError, ConnectOptions};
-use raft_kv_core::error::{ConfChangeError, Error};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{Change, Configuration, Goal, Member};
-use raft_kv_core::request::{Request, Status};
 use raft_kv_net::address::Address;
+use raft_kv_protocol::error::{ConfChangeError, Error};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::raft::{Change, Configuration, Goal, Member};
+use raft_kv_protocol::request::{Request, Status};
 use serde::Serialize;
 use serde_json::json;
 use std::fmt;
@@ -186,7 +186,7 @@ async fn advance(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::id::Incarnation;
+    use raft_kv_protocol::id::Incarnation;
 
     #[test]
     fn new_voters_come_before_removals() {

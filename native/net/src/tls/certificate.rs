@@ -29,7 +29,7 @@ pub struct RemoteCertificate {
     pub(super) may_dial: bool,
     has_node_unit: bool,
     is_monitor: bool,
-    issued_at: raft_kv_core::time::UnixTime,
+    issued_at: raft_kv_protocol::time::UnixTime,
     /// Whether it has subject alternative names.
     pub(super) has_hosts: bool,
     der: Arc<CertificateDer<'static>>,
@@ -55,7 +55,7 @@ impl RemoteCertificate {
             has_server_usage: usage.map(|usage| usage.value.server_auth),
             has_node_unit: has_unit(NODE_UNIT),
             is_monitor: has_unit(MONITOR_UNIT),
-            issued_at: raft_kv_core::time::UnixTime(issued_at),
+            issued_at: raft_kv_protocol::time::UnixTime(issued_at),
             has_hosts: !matches!(parsed.subject_alternative_name(), Ok(None)),
             der: Arc::new(der.clone().into_owned()),
         })
@@ -85,7 +85,7 @@ impl RemoteCertificate {
     }
 
     /// When it was issued, or else the start of its validity. Most CAs put that a little earlier.
-    pub fn issued_at(&self) -> raft_kv_core::time::UnixTime {
+    pub fn issued_at(&self) -> raft_kv_protocol::time::UnixTime {
         self.issued_at
     }
 

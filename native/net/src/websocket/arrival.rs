@@ -5,7 +5,7 @@
 
 use super::{ConnectionError, PingLimiter, Socket, decode};
 use futures_util::{Stream, StreamExt as _};
-use raft_kv_core::wire::Frame;
+use raft_kv_protocol::wire::Frame;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -7,8 +7,8 @@ use crate::options::{Port, Traffic};
 use crate::settings::Tls;
 use crate::transport::PEER_PATH;
 use raft_kv_client::CLIENT_PATH;
-use raft_kv_core::error::Error;
 use raft_kv_net::tls::{NodeTls, RemoteCertificate, Stream};
+use raft_kv_protocol::error::Error;
 use std::net::IpAddr;
 use std::sync::Arc;
 

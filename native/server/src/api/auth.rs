@@ -19,12 +19,14 @@ use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use hyper::http::Extensions;
 use passwords::Passwords;
-use raft_kv_core::api::{AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, Read, Secret, Write};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::auth::Auth;
-use raft_kv_core::time::UnixTime;
-use raft_kv_core::wire::Credentials;
+use raft_kv_protocol::api::{
+    AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, Read, Secret, Write,
+};
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_protocol::time::UnixTime;
+use raft_kv_protocol::wire::Credentials;
+use raft_kv_store::auth::Auth;
 use rounds::Rounds;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

@@ -4,18 +4,18 @@
 //! clone, and stays at most a few chunks ahead of the client, or else writes the rest to a file.
 
 use crate::api::Api;
-use crate::background;
 use crate::inbox::{Inbound, Responder};
-use crate::storage::files::data::corruption_in;
 use axum::body::Bytes;
 use futures_util::SinkExt;
 use raft_kv_backup::{Chunk, Format};
-use raft_kv_core::api::{Caller, KeyRange, Lineage, Point, Range, Read};
-use raft_kv_core::error::Error;
-use raft_kv_core::replica::Availability;
-use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::wire::Frame;
+use raft_kv_disk::background;
+use raft_kv_disk::files::data::corruption_in;
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket, with_send_timeout};
+use raft_kv_protocol::api::{Caller, KeyRange, Lineage, Point, Range, Read};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_protocol::wire::Frame;
+use raft_kv_replica::Availability;
 use std::io;
 use std::sync::Arc;
 use std::thread::{Thread, park_timeout};

@@ -19,10 +19,10 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, Uri};
 use query::unescape;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::request::{self, Reply};
 use raft_kv_net::page::{Page, ServedBy};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::request::{self, Reply};
 use response::{HttpResponse, content, json, not_allowed, or_rejection, unexpected};
 use std::sync::Arc;
 

@@ -3,13 +3,13 @@
 use crate::api::Api;
 use crate::api::auth::Remote;
 use crate::settings::Settings;
-use crate::storage::startup::permission::{self, restore_first, salvage_first};
 use crate::transport::announce::exchange;
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::{join_all, try_join_all};
-use raft_kv_core::api::ROOT;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId};
+use raft_kv_disk::startup::permission::{self, restore_first, salvage_first};
+use raft_kv_protocol::api::ROOT;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Index, NodeId};
 use tokio::task::spawn_blocking;
 use tracing::info;
 

@@ -3,11 +3,11 @@
 //! A node does this for its client, because a peer address may admit only nodes.
 
 use crate::api::Api;
-use raft_kv_core::api::Caller;
-use raft_kv_core::error::{ConfChangeError, Error};
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::request::{ClusterIdentity, Request, Status};
-use raft_kv_core::wire::Welcome;
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::error::{ConfChangeError, Error};
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::request::{ClusterIdentity, Request, Status};
+use raft_kv_protocol::wire::Welcome;
 use std::time::Duration;
 
 /// How long the node at the address has to answer.

@@ -4,8 +4,8 @@ use crate::api::etcd;
 use crate::metrics::requests::{Requests, Series, Timer};
 use hashbrown::HashMap;
 use hyper::Method;
-use raft_kv_core::api::{KeyRange, Range, Read, Write};
-use raft_kv_core::request::Request;
+use raft_kv_protocol::api::{KeyRange, Range, Read, Write};
+use raft_kv_protocol::request::Request;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -6,10 +6,10 @@
 use crate::api::Api;
 use crate::transport::authenticate::known_members;
 use raft_kv_client::{ClientError, ConnectOptions, Connection, Login};
-use raft_kv_core::api::Caller;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::NodeId;
 use raft_kv_net::websocket::{self, Dialect, Socket};
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::NodeId;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};

@@ -6,14 +6,14 @@
 
 use crate::api::Api;
 use crate::options::BootstrapMode;
-use crate::storage::transfer::upload;
 use crate::transport::announce::exchange;
 use futures_util::future::join_all;
-use raft_kv_core::announcement::{Announcement, Intent};
-use raft_kv_core::api::{Caller, ROOT};
-use raft_kv_core::id::{ClusterId, Incarnation, Index};
-use raft_kv_core::request::{Reply, Request, Status};
-use raft_kv_core::wire::{RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep};
+use raft_kv_disk::transfer::upload;
+use raft_kv_protocol::announcement::{Announcement, Intent};
+use raft_kv_protocol::api::{Caller, ROOT};
+use raft_kv_protocol::id::{ClusterId, Incarnation, Index};
+use raft_kv_protocol::request::{Reply, Request, Status};
+use raft_kv_protocol::wire::{RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep};
 use tokio::sync::{SetOnce, watch};
 use tokio::task::spawn_blocking;
 use tracing::info;

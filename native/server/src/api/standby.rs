@@ -6,7 +6,6 @@
 use crate::api::admission::Entrance;
 use crate::api::http::response::{HttpResponse, content, error_response, json};
 use crate::api::server::TLS_HANDSHAKE;
-use crate::error::NodeError;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit};
 use crate::net::listener::Listener;
 use crate::settings::Tls;
@@ -16,6 +15,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use raft_kv_backup::Progress;
 use raft_kv_client::STANDBY_CODE;
+use raft_kv_disk::error::NodeError;
 use raft_kv_net::tls::Stream;
 use raft_kv_net::websocket::HANDSHAKE_TIMEOUT;
 use serde_json::json;

@@ -25,17 +25,17 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
 use raft_kv_client::ClientError;
-use raft_kv_core::api::{Caller, WatchEvent, WatchRequest, WatchResponse};
-use raft_kv_core::error::Error;
-use raft_kv_core::fair::Purpose;
-use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_core::raft::Change;
-use raft_kv_core::request::Request;
-use raft_kv_core::wire::{Credentials, Frame, Welcome};
+use raft_kv_consensus::Change;
 use raft_kv_net::websocket::{
     self, Arrival, Arrivals, ConnectionError, Dialect, Encoding, HANDSHAKE_TIMEOUT, PingLimiter,
     Socket, invalid, with_send_timeout,
 };
+use raft_kv_protocol::api::{Caller, WatchEvent, WatchRequest, WatchResponse};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{NodeId, Revision};
+use raft_kv_protocol::request::Request;
+use raft_kv_protocol::wire::{Credentials, Frame, Welcome};
+use raft_kv_store::fair::Purpose;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 use super::consumers::{Consumer, Tenant};
 use super::{MemoryBudget, OVERLOADED, Owner};
 use crate::net::limits::{ConnectionPermit, Usage};
-use raft_kv_core::error::Error;
-use raft_kv_core::fair::{Flow, Purpose, Share, share_max};
+use raft_kv_protocol::error::Error;
+use raft_kv_store::fair::{Flow, Purpose, Share, share_max};
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
@@ -93,8 +93,8 @@ impl Account {
         (bytes > 0).then(|| self.charge(Purpose::Transfer, bytes)).transpose()
     }
 
-    /// Like [`Account::charge`], but [waits](raft_kv_core::fair::Ledger::wait) for room. The caller
-    /// must not hold memory of this purpose that it frees only afterwards.
+    /// Like [`Account::charge`], but [waits](raft_kv_store::fair::Ledger::wait) for room. The
+    /// caller must not hold memory of this purpose that it frees only afterwards.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if there could never be room, and otherwise [`Error::Overloaded`].

@@ -3,8 +3,8 @@
 use super::turns::Turns;
 use crate::net::limits::NO_LOGIN;
 use hashbrown::HashMap;
-use raft_kv_core::api::Name;
-use raft_kv_core::telemetry::ClientUsage;
+use raft_kv_protocol::api::Name;
+use raft_kv_protocol::telemetry::ClientUsage;
 use std::cmp::Reverse;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
@@ -28,7 +28,7 @@ pub(crate) enum Tenant {
 }
 
 impl Tenant {
-    /// The tenant's number in a [`Flow`](raft_kv_core::fair::Flow).
+    /// The tenant's number in a [`Flow`](raft_kv_store::fair::Flow).
     pub(super) fn id(&self, address: IpAddr) -> u64 {
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
         match self {

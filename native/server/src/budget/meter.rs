@@ -6,9 +6,9 @@
 //! the buffer has been replaced.
 
 use crate::budget::{Charge, CurrentAccount, Tenant};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::fair::Purpose;
 use raft_kv_net::websocket::{Gate, Socket, Stream, invalid};
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_store::fair::Purpose;
 use std::any::Any;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,11 +1,11 @@
 //! Logs administrative changes with who made them. The node that received the request logs it.
 
 use hashbrown::HashMap;
-use raft_kv_core::api::{Caller, Write};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Ticket;
-use raft_kv_core::raft::Change;
-use raft_kv_core::request::{Request, Response};
+use raft_kv_consensus::Change;
+use raft_kv_protocol::api::{Caller, Write};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Ticket;
+use raft_kv_protocol::request::{Request, Response};
 use tracing::info;
 
 /// A longer description is truncated. Only the keys of a permission can make it so long.

@@ -5,10 +5,10 @@
 //! A backlog is released in fair order.
 
 use crate::inbox::Responder;
-use raft_kv_core::api::Caller;
-use raft_kv_core::fair::FairQueue;
-use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_protocol::time::Instant;
+use raft_kv_store::fair::FairQueue;
 use std::time::Duration;
 
 /// The longest that a request is delayed. Timers have no finer resolution.
@@ -133,7 +133,7 @@ fn needs_quorum(request: &Request) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::api::{Condition, Write};
+    use raft_kv_protocol::api::{Condition, Write};
     use tokio::sync::oneshot;
 
     fn repeat(request: &Request, count: u64) -> ClientRequests {

@@ -1,11 +1,11 @@
 //! Reads old entries and snapshots for lagging followers and archivers, on other threads.
 
-use crate::fatal::Fatal;
 use crate::inbox::{Inbound, Inbox};
-use crate::storage::log::writer::WriterHandle;
-use crate::storage::transfer::outgoing::Outgoing;
-use raft_kv_core::id::{EntryId, Index};
-use raft_kv_core::replica::{Fetch, Fetched};
+use raft_kv_disk::fatal::Fatal;
+use raft_kv_disk::log::writer::WriterHandle;
+use raft_kv_disk::transfer::outgoing::Outgoing;
+use raft_kv_protocol::id::{EntryId, Index};
+use raft_kv_replica::{Fetch, Fetched};
 use std::collections::BTreeMap;
 use tokio::task::spawn_blocking;
 

@@ -2,17 +2,17 @@
 
 use crate::metrics::Metrics;
 use crate::metrics::requests::Outcome;
-use crate::storage::measurements::histogram::Counts;
-use crate::throttle::Throttle;
-use raft_kv_core::api::Read;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_core::raft::{Event, Raft, RoleName};
-use raft_kv_core::request::{Request, Response, Status};
-use raft_kv_core::telemetry::mass_delete::{MassDelete, MassDeletes};
-use raft_kv_core::telemetry::node_history::{Alarm, NodeEvent, Sample};
-use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_consensus::{Event, Raft, RoleName};
+use raft_kv_disk::measurements::histogram::Counts;
+use raft_kv_disk::throttle::Throttle;
 use raft_kv_net::clock::wall_time;
+use raft_kv_protocol::api::Read;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
+use raft_kv_protocol::request::{Request, Response, Status};
+use raft_kv_protocol::telemetry::mass_delete::{MassDelete, MassDeletes};
+use raft_kv_protocol::telemetry::node_history::{Alarm, NodeEvent, Sample};
+use raft_kv_protocol::time::{Instant, UnixTime};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,10 +1,10 @@
 //! Runs the replica's jobs on other threads, and stops those whose clients have gone.
 
-use crate::fatal::Fatal;
 use crate::inbox::{Inbound, Inbox};
-use raft_kv_core::id::Ticket;
-use raft_kv_core::replica::Job;
-use raft_kv_core::store::CancelFlag;
+use raft_kv_disk::fatal::Fatal;
+use raft_kv_protocol::id::Ticket;
+use raft_kv_replica::Job;
+use raft_kv_store::CancelFlag;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 /// The jobs that can be cancelled. The replica bounds their number.

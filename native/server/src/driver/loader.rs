@@ -3,12 +3,12 @@
 //! A large state takes seconds. Meanwhile the node already votes, accepts entries and may even
 //! become the leader. Only clients have to wait.
 
-use crate::background;
-use crate::fatal::Fatal;
 use crate::inbox::{Inbound, Inbox};
-use crate::storage::files::data::DataFiles;
-use crate::storage::startup::recovery::StoredState;
-use raft_kv_core::replica::Dropped;
+use raft_kv_disk::background;
+use raft_kv_disk::fatal::Fatal;
+use raft_kv_disk::files::data::DataFiles;
+use raft_kv_disk::startup::recovery::StoredState;
+use raft_kv_replica::Dropped;
 use std::io;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};

@@ -2,10 +2,9 @@
 //!
 //! The driver never waits for an observer. A slow one misses reports and is told how many.
 
-use raft_kv_core::collector::Collector;
-use raft_kv_core::replica::Effects;
-use raft_kv_core::telemetry::StatusReport;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::telemetry::StatusReport;
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Collector, Effects};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,9 +103,9 @@ pub(crate) async fn next_report(subscription: &mut Option<Subscription>) -> Stat
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::id::{Index, NodeId, Term};
-    use raft_kv_core::raft::{Configuration, DiskHealth, Event, RoleName};
-    use raft_kv_core::request::Status;
+    use raft_kv_consensus::{Configuration, DiskHealth, Event, RoleName};
+    use raft_kv_protocol::id::{Index, NodeId, Term};
+    use raft_kv_protocol::request::Status;
 
     fn report(at: Instant) -> StatusReport {
         let status = Status {

@@ -2,10 +2,10 @@
 
 use crate::budget::MemoryBudget;
 use crate::settings::Settings;
-use crate::storage::system::old_copies;
-use crate::throttle::Throttle;
-use raft_kv_core::error::Limit;
-use raft_kv_core::request::{FullDisk, StoreStatus};
+use raft_kv_disk::system::old_copies;
+use raft_kv_disk::throttle::Throttle;
+use raft_kv_protocol::error::Limit;
+use raft_kv_protocol::request::{FullDisk, StoreStatus};
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 

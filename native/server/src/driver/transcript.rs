@@ -2,9 +2,9 @@
 //!
 //! Scripts rely on the wording of transcript lines. Diagnostics are for people and may change.
 
-use crate::identity::Identity;
-use raft_kv_core::id::{Incarnation, NodeId, Term};
-use raft_kv_core::raft::{Configuration, Event};
+use raft_kv_consensus::{Configuration, Event};
+use raft_kv_disk::identity::Identity;
+use raft_kv_protocol::id::{Incarnation, NodeId, Term};
 use tracing::{error, info, warn};
 
 /// The first two lines that a node prints.
@@ -233,9 +233,9 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::Origin;
-    use raft_kv_core::id::{ClusterId, Index};
-    use raft_kv_core::raft::{Change, Goal, Member, StepDownReason};
+    use raft_kv_consensus::{Change, Goal, Member, StepDownReason};
+    use raft_kv_disk::identity::Origin;
+    use raft_kv_protocol::id::{ClusterId, Index};
 
     fn member(id: u64, incarnation: u64) -> Member {
         Member {

@@ -1,9 +1,9 @@
 //! Who makes a call, and what the call holds of the budget.
 
 use crate::budget::{Account, Charge};
-use raft_kv_core::api::Caller;
-use raft_kv_core::error::Error;
-use raft_kv_core::fair::Demand;
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::error::Error;
+use raft_kv_store::fair::Demand;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The most bytes of events in one fragment of etcd's watch response. With its header, it fits

@@ -2,10 +2,10 @@
 
 use super::{CallContext, Format};
 use crate::budget::Charge;
-use raft_kv_core::api::Caller;
-use raft_kv_core::id::Ticket;
-use raft_kv_core::replica::Input;
-use raft_kv_core::request::{Request, Response};
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::id::Ticket;
+use raft_kv_protocol::request::{Request, Response};
+use raft_kv_replica::Input;
 use tokio::sync::{mpsc, oneshot};
 
 /// Where the response to one request goes. It keeps the request charged until then.

@@ -2,10 +2,10 @@
 
 use super::{Format, Inbound, Inbox};
 use crate::budget::{Account, Charge};
-use raft_kv_core::api::{Caller, WatchEvent, WatchId, WatchRequest, WatchResponse};
-use raft_kv_core::error::Error;
-use raft_kv_core::fair::Purpose;
-use raft_kv_core::id::Ticket;
+use raft_kv_protocol::api::{Caller, WatchEvent, WatchId, WatchRequest, WatchResponse};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Ticket;
+use raft_kv_store::fair::Purpose;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -36,7 +36,7 @@ pub struct WatchSink {
     pub(crate) format: Format,
 }
 
-/// One [watch stream](raft_kv_core::store::watch) of the replica. Dropping it ends its watches.
+/// One [watch stream](raft_kv_store::watch) of the replica. Dropping it ends its watches.
 ///
 /// The replica sends changes only as fast as they are received here. Every request has a response
 /// too, so the owner must not keep sending requests while it receives nothing.

@@ -1,13 +1,13 @@
 //! Whether the other members respond, and how quickly.
 
-use crate::storage::measurements::histogram::Histogram;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::link::Failure;
-use raft_kv_core::request::Status;
-use raft_kv_core::telemetry::bundle::PeerStatus;
-use raft_kv_core::telemetry::node_history::NodeEvent;
-use raft_kv_core::time::micros;
+use raft_kv_disk::measurements::histogram::Histogram;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::request::Status;
+use raft_kv_protocol::telemetry::bundle::PeerStatus;
+use raft_kv_protocol::telemetry::node_history::NodeEvent;
+use raft_kv_protocol::time::micros;
+use raft_kv_replica::link::Failure;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

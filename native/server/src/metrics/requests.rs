@@ -3,9 +3,9 @@
 //! Each API registers its methods at startup and keeps their [`Series`]. A request therefore needs
 //! no lookup by label, and a client cannot create labels.
 
-use crate::storage::measurements::histogram::Histogram;
 use hyper::{HeaderMap, StatusCode};
-use raft_kv_core::error::Error;
+use raft_kv_disk::measurements::histogram::Histogram;
+use raft_kv_protocol::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -9,8 +9,8 @@
 use crate::options::host_pattern::{HostPattern, split_port};
 use hyper::header::{HOST, HeaderName, ORIGIN};
 use hyper::{HeaderMap, Method, Request, Version};
-use raft_kv_core::error::Error;
 use raft_kv_net::address::{host_and_port, is_ip_address, is_loopback};
+use raft_kv_protocol::error::Error;
 use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock};
 

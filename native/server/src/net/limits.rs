@@ -13,10 +13,10 @@
 //! shrink. Each connection reports that growth. Once all together exceed their part of the memory,
 //! the largest ones are closed.
 
-use crate::descriptors;
-use crate::throttle::Throttle;
 use hashbrown::HashMap;
-use raft_kv_core::request::Resources;
+use raft_kv_disk::descriptors;
+use raft_kv_disk::throttle::Throttle;
+use raft_kv_protocol::request::Resources;
 use std::cmp::Reverse;
 use std::hash::Hash;
 use std::net::IpAddr;

@@ -1,10 +1,10 @@
 //! The node's ports. By default there is one, shared by clients and peers.
 
-use crate::descriptors;
-use crate::error::NodeError;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit};
 use crate::net::unix::{self, UnixSocket};
 use crate::options::Port;
+use raft_kv_disk::descriptors;
+use raft_kv_disk::error::NodeError;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};

@@ -11,26 +11,28 @@
 //!
 //! Otherwise nothing is written until the node has decided to run.
 
-use crate::error::NodeError;
-use crate::identity::{Identity, Origin, random};
 use crate::node::discovery::{KnownCluster, check_join, cluster_at};
 use crate::node::standby::Standby;
 use crate::node::{Exit, by_address, force, inquiry, refusal};
 use crate::options::{BootstrapMode, NodeOptions};
 use crate::settings::Tls;
-use crate::storage::startup::confirmation::{self, Doubt};
-use crate::storage::startup::labels::Labels;
-use crate::storage::startup::markers::Marker;
-use crate::storage::startup::recovery::{self, Content, Inspected, Opened};
-use crate::storage::startup::{etcd_directory, halt, permission, quarantine, succession, wal_dir};
-use crate::storage::transfer::replace;
 use crate::view::Position;
-use raft_kv_core::error::Error;
-use raft_kv_core::fencing::Fence;
-use raft_kv_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
-use raft_kv_core::link::Settings;
-use raft_kv_core::startup::{self, Answer, Bootstrap, Decision, Directory, Flags, Refusal, decide};
-use raft_kv_core::text::shell;
+use raft_kv_disk::error::NodeError;
+use raft_kv_disk::identity::{Identity, Origin, random};
+use raft_kv_disk::startup::confirmation::{self, Doubt};
+use raft_kv_disk::startup::labels::Labels;
+use raft_kv_disk::startup::markers::Marker;
+use raft_kv_disk::startup::recovery::{self, Content, Inspected, Opened};
+use raft_kv_disk::startup::{etcd_directory, halt, permission, quarantine, succession, wal_dir};
+use raft_kv_disk::transfer::replace;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, Process, StartId};
+use raft_kv_protocol::text::shell;
+use raft_kv_replica::fencing::Fence;
+use raft_kv_replica::link::Settings;
+use raft_kv_replica::startup::{
+    self, Answer, Bootstrap, Decision, Directory, Flags, Refusal, decide,
+};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::warn;

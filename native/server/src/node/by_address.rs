@@ -8,19 +8,19 @@
 //! | corrupt | any | the same |
 
 use super::discovery::JOIN_TIMEOUT;
-use crate::error::NodeError;
 use crate::inbox::Inbox;
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::settings::Settings;
-use crate::storage::startup::recovery::{Content, Inspected};
 use crate::transport::probe::same_endpoint;
 use crate::view::ReplicaView;
 use futures_util::future::join_all;
 use raft_kv_client::ConnectOptions;
-use raft_kv_core::api::Caller;
-use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::raft::Member;
-use raft_kv_core::request::{Reply, Request, Status};
+use raft_kv_consensus::Member;
+use raft_kv_disk::error::NodeError;
+use raft_kv_disk::startup::recovery::{Content, Inspected};
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::id::{ClusterId, NodeId};
+use raft_kv_protocol::request::{Reply, Request, Status};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

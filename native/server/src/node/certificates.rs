@@ -1,10 +1,10 @@
 //! Loads a node's certificates, reloads them when they change, and warns before they expire.
 
-use crate::error::NodeError;
 use crate::node::control::BLOCKING_TIMEOUT;
 use crate::options::{BootstrapMode, NodeOptions};
 use crate::settings::Tls;
 use futures_util::future::join_all;
+use raft_kv_disk::error::NodeError;
 use raft_kv_net::certificates::TlsOptions;
 use raft_kv_net::tls::{Audience, Expiry, NodeFiles, NodeTls, TlsError};
 use std::sync::Arc;

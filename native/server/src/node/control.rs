@@ -1,8 +1,8 @@
 //! What a running node shares with the program that started it.
 
 use crate::driver::Console;
-use crate::fatal::Fatal;
-use crate::storage::system::gauge::MemoryGauge;
+use raft_kv_disk::fatal::Fatal;
+use raft_kv_disk::system::gauge::MemoryGauge;
 use raft_kv_net::page::Page;
 use std::sync::Arc;
 use std::time::Duration;

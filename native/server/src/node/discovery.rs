@@ -1,16 +1,16 @@
 //! Finds the cluster and the members that a starting node expects, and checks them against its
 //! flags.
 
-use crate::error::NodeError;
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
-use crate::storage::startup::recovery::{Content, Inspected};
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::join_all;
 use raft_kv_client::ConnectOptions;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::raft::{Configuration, Member};
-use raft_kv_core::wire::Welcome;
+use raft_kv_consensus::{Configuration, Member};
+use raft_kv_disk::error::NodeError;
+use raft_kv_disk::startup::recovery::{Content, Inspected};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{ClusterId, NodeId};
+use raft_kv_protocol::wire::Welcome;
 use std::time::Duration;
 
 /// The timeout for each `--join` address when discovering the cluster.

@@ -1,30 +1,30 @@
 //! etcd's `--force-new-cluster`: a survivor of a lost quorum becomes a cluster of its own.
 //!
 //! The node exports its own directory and restores the result in its place. The new cluster has
-//! another ID, and [stops](raft_kv_core::fencing) the old members if they return. The revision is
-//! raised, because they may have had later ones. A directory that has both another name and another
-//! address is a copy instead, and stops nobody.
+//! another ID, and [stops](raft_kv_replica::fencing) the old members if they return. The revision
+//! is raised, because they may have had later ones. A directory that has both another name and
+//! another address is a copy instead, and stops nobody.
 //!
 //! The flag acts only at the first start that has it. If it stays in a unit file, it would
 //! otherwise split the cluster at the first restart after other members have been added.
 
 use super::discovery::JOIN_TIMEOUT;
 use super::standby::Standby;
-use crate::error::NodeError;
-use crate::identity::{Identity, random};
 use crate::options::NodeOptions;
-use crate::storage::startup::labels::Labels;
-use crate::storage::startup::markers::Marker;
-use crate::storage::startup::recovery::{self, Content};
-use crate::storage::transfer::{export, import, replace};
 use futures_util::future::join_all;
 use raft_kv_backup::{Checksum, numbered_members};
 use raft_kv_client::ConnectOptions;
-use raft_kv_core::announcement::Intent;
-use raft_kv_core::api::Bump;
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::Configuration;
-use raft_kv_core::space::LOG_BYTES;
+use raft_kv_consensus::Configuration;
+use raft_kv_disk::error::NodeError;
+use raft_kv_disk::identity::{Identity, random};
+use raft_kv_disk::startup::labels::Labels;
+use raft_kv_disk::startup::markers::Marker;
+use raft_kv_disk::startup::recovery::{self, Content};
+use raft_kv_disk::transfer::{export, import, replace};
+use raft_kv_log::space::LOG_BYTES;
+use raft_kv_protocol::announcement::Intent;
+use raft_kv_protocol::api::Bump;
+use raft_kv_protocol::id::{Index, NodeId};
 use std::path::PathBuf;
 use tracing::warn;
 

@@ -7,11 +7,11 @@
 //! an entry.
 
 use crate::settings::Settings;
-use crate::storage::startup::markers::Marker;
-use crate::storage::startup::permission;
-use crate::storage::transfer::upload;
 use crate::view::ReplicaView;
-use raft_kv_core::text::shell;
+use raft_kv_disk::startup::markers::Marker;
+use raft_kv_disk::startup::permission;
+use raft_kv_disk::transfer::upload;
+use raft_kv_protocol::text::shell;
 use std::future::pending;
 use std::time::Duration;
 use tokio::task::spawn_blocking;

@@ -1,6 +1,5 @@
 //! Gathers the answers on which a node decides, before it has written anything.
 
-use crate::identity::Identity;
 use crate::node::discovery::KnownCluster;
 use crate::options::NodeOptions;
 use crate::settings::Tls;
@@ -8,10 +7,11 @@ use crate::transport::announce::exchange;
 use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
-use raft_kv_core::announcement::Announcement;
-use raft_kv_core::id::StartId;
-use raft_kv_core::startup::Answer;
-use raft_kv_core::wire::{Hello, VERSION};
+use raft_kv_disk::identity::Identity;
+use raft_kv_protocol::announcement::Announcement;
+use raft_kv_protocol::id::StartId;
+use raft_kv_protocol::wire::{Hello, VERSION};
+use raft_kv_replica::startup::Answer;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use tokio::time::timeout;

@@ -2,8 +2,8 @@
 
 use crate::api::Api;
 use crate::node::{Exit, inquiry, refusal};
-use raft_kv_core::id::ClusterId;
-use raft_kv_core::startup::{Answer, Decision};
+use raft_kv_protocol::id::ClusterId;
+use raft_kv_replica::startup::{Answer, Decision};
 use std::future::pending;
 use tracing::info;
 

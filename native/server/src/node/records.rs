@@ -1,10 +1,10 @@
-//! The tasks that write a running node's [markers](crate::storage::startup::markers).
+//! The tasks that write a running node's [markers](raft_kv_disk::startup::markers).
 
 use crate::api::Api;
 use crate::inbox::Inbound;
-use crate::storage::startup::markers::Marker;
-use crate::storage::startup::{halt, succession};
-use raft_kv_core::replica::Input;
+use raft_kv_disk::startup::markers::Marker;
+use raft_kv_disk::startup::{halt, succession};
+use raft_kv_replica::Input;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! Tells the operator why a node has decided to stop or to wait, and what to do about it.
 
-use crate::error::NodeError;
 use crate::options::NodeOptions;
-use crate::storage::startup::halt;
-use raft_kv_core::announcement::Announcement;
-use raft_kv_core::error::Error;
-use raft_kv_core::startup::{Awaited, Refusal};
-use raft_kv_core::text::shell;
+use raft_kv_disk::error::NodeError;
+use raft_kv_disk::startup::halt;
+use raft_kv_protocol::announcement::Announcement;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::text::shell;
+use raft_kv_replica::startup::{Awaited, Refusal};
 
 /// Leaves a marker if `refusal` calls for one, and returns the error to exit with. The data
 /// directory must not be in use.

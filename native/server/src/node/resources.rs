@@ -2,10 +2,10 @@
 
 use crate::api::Capacity;
 use crate::budget::{ELEMENT_BYTES, NO_LOGIN_DIVISOR, REQUEST_BYTES, REQUEST_COPIES};
-use crate::error::NodeError;
 use crate::net::limits::SLOT_BYTES;
-use raft_kv_core::config::{Limits, REQUEST_BYTES_DEFAULT, ValueLimits};
-use raft_kv_core::fair::share_max;
+use raft_kv_disk::error::NodeError;
+use raft_kv_protocol::config::{Limits, REQUEST_BYTES_DEFAULT, ValueLimits};
+use raft_kv_store::fair::share_max;
 
 /// This fraction of the memory is given to nobody. It absorbs wrong estimates, and leaves the
 /// [load shedding](super::load_shedding) time to act.

@@ -7,10 +7,10 @@
 use super::control::Control;
 use super::systemd;
 use crate::api::standby::{Activity, serve};
-use crate::error::NodeError;
 use crate::net::listener::Listener;
 use crate::settings::Tls;
 use raft_kv_backup::Progress;
+use raft_kv_disk::error::NodeError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{self, Runtime};

@@ -2,15 +2,15 @@
 //!
 //! `READY=1` ends `systemctl start`. It cannot wait for a quorum, because the other nodes may be
 //! started only after that command has returned. It is therefore sent once the node is
-//! [ready](raft_kv_core::raft::NotReady), or once it has been unready for a while without
+//! [ready](raft_kv_consensus::NotReady), or once it has been unready for a while without
 //! recovering. A restart in a healthy cluster still returns only when the node has caught up, and
 //! the status text tells the two cases apart.
 
 use crate::api::standby::Activity;
 use crate::inbox::Inbox;
-use raft_kv_core::api::Caller;
-use raft_kv_core::raft::NotReady;
-use raft_kv_core::request::{Reply, Request, Status};
+use raft_kv_consensus::NotReady;
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::request::{Reply, Request, Status};
 use sd_notify::NotifyState;
 use std::convert::Infallible;
 use std::time::Duration;

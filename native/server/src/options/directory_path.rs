@@ -3,7 +3,7 @@
 //! Such a path is valid, and names a directory that does not exist. A node would create it and
 //! start empty, next to its data.
 
-use crate::error::NodeError;
+use raft_kv_disk::error::NodeError;
 use std::path::Path;
 
 const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];

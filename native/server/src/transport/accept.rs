@@ -6,11 +6,11 @@ use crate::transport::authenticate::{check_peer, is_peer_at};
 use crate::transport::handshake::{expect_hello, receive_first_frame};
 use crate::transport::links::{Connection, json_error};
 use crate::transport::{Transport, announce};
-use raft_kv_core::error::Error;
-use raft_kv_core::wire::{Frame, Hello, VERSION};
 use raft_kv_net::address::Address;
 use raft_kv_net::tls::{NodeTls, RemoteCertificate, TrustWatch};
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::wire::{Frame, Hello, VERSION};
 use std::sync::Arc;
 use tracing::debug;
 

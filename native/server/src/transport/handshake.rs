@@ -1,15 +1,15 @@
 //! The start of every WebSocket connection: the dialing side sends a [`Hello`]. A client or a probe
-//! gets a [`Welcome`], and the [links](raft_kv_core::link) take over the connection of a peer.
+//! gets a [`Welcome`], and the [links](raft_kv_replica::link) take over the connection of a peer.
 
-use crate::identity::Identity;
 use crate::transport::Transport;
 use futures_util::SinkExt;
-use raft_kv_core::api::Caller;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::StartId;
-use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::wire::{Frame, Hello, PeerId, VERSION, Welcome, negotiate};
+use raft_kv_disk::identity::Identity;
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
+use raft_kv_protocol::api::Caller;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::StartId;
+use raft_kv_protocol::request::{Reply, Request};
+use raft_kv_protocol::wire::{Frame, Hello, PeerId, VERSION, Welcome, negotiate};
 use tokio::time::timeout;
 
 /// The read limit until the hello is complete. A hello takes a few hundred bytes.

@@ -14,14 +14,16 @@ use crate::transport::handshake::introduction;
 use crate::transport::resolver::Resolver;
 use crate::view::ReplicaView;
 use futures_util::{SinkExt as _, StreamExt as _};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::link::{self, ConnectionId, Failure, Links, Output, PACKET_BYTES_MAX, PeerFrame};
-use raft_kv_core::replica::Input;
-use raft_kv_core::time::Instant;
-use raft_kv_core::wire::PeerId;
 use raft_kv_net::clock::Clock;
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket, invalid};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{ClusterId, NodeId};
+use raft_kv_protocol::time::Instant;
+use raft_kv_protocol::wire::PeerId;
+use raft_kv_replica::Input;
+use raft_kv_replica::link::{
+    self, ConnectionId, Failure, Links, Output, PACKET_BYTES_MAX, PeerFrame,
+};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::Ordering;

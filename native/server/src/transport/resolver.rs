@@ -5,8 +5,8 @@
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Configuration;
+use raft_kv_consensus::Configuration;
+use raft_kv_protocol::id::NodeId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

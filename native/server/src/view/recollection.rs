@@ -1,8 +1,8 @@
 //! What a node remembers of its peers and its leaders, so that it recognizes an old copy of their
 //! data after its own restart.
 
-use raft_kv_core::id::{Incarnation, NodeId, Process};
-use raft_kv_core::replica::Recall;
+use raft_kv_protocol::id::{Incarnation, NodeId, Process};
+use raft_kv_replica::Recall;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

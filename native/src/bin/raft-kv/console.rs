@@ -128,7 +128,7 @@ impl Console {
 /// Waits at most 1 s, so that a paused terminal or a full pipe cannot keep the process alive.
 pub(crate) fn print_fatal(line: String) {
     let line = match FORMAT.get() {
-        None | Some(LogFormat::Text) => raft_kv_display::escape::text(line.as_bytes()),
+        None | Some(LogFormat::Text) => raft_kv_admin::escape::text(line.as_bytes()),
         Some(LogFormat::Json) => fatal_json(&line),
         Some(LogFormat::EtcdJson) => with_etcds_names(fatal_json(&line).as_bytes()),
     };

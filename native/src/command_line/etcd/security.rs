@@ -242,7 +242,7 @@ fn token_times(settings: &mut Settings) -> Result<(Duration, Duration), String> 
             Some("simple") => Ok(simple),
             Some("jwt") if option("priv-key=").is_some() => {
                 let ttl = option("ttl=")
-                    .map_or(Ok(seconds(TOKEN_SECONDS)), raft_kv_display::typed::duration);
+                    .map_or(Ok(seconds(TOKEN_SECONDS)), raft_kv_admin::typed::duration);
                 let ttl = ttl.map_err(|_| "the ttl is malformed; write it like 10m")?;
                 Ok((ttl.clamp(seconds(1), seconds(u32::MAX)), Duration::ZERO))
             }

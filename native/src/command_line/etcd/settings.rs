@@ -3,8 +3,8 @@
 use super::flags::{self, Flag, Treatment};
 use super::yaml;
 use crate::command_line::config_file;
-use raft_kv_display::escape::first_hidden;
-use raft_kv_display::typed;
+use raft_kv_admin::escape::first_hidden;
+use raft_kv_admin::typed;
 use saphyr::Yaml;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};

@@ -147,7 +147,10 @@ fn the_token_changes_the_cluster_but_the_order_of_members_does_not() {
     let id = |flags: &str| {
         let options = options(&format!("etcd --initial-cluster={flags}"));
         let BootstrapMode::ByAddress(cluster) = &options.mode else { panic!() };
-        raft_kv_core::id::ClusterId::with_token(&cluster.addresses, options.cluster_token.as_ref())
+        raft_kv_protocol::id::ClusterId::with_token(
+            &cluster.addresses,
+            options.cluster_token.as_ref(),
+        )
     };
     let plain = id("a=http://a:1,b=http://b:1");
     assert_eq!(id("b=http://b:1,a=http://a:1 --initial-cluster-token=etcd-cluster"), plain);

@@ -4,14 +4,14 @@
 use super::Generator;
 use crate::model::validity::{DEPTH_MAX, OVERLAP_MAX, TTL_MAX, TXNS_MAX};
 use crate::workload::access;
-use raft_kv_core::api::{
+use raft_kv_consensus::{Change, Goal, Member};
+use raft_kv_protocol::api::{
     Compare, Delete, KeyRange, Op, Put, Range, Read, Settings, Target, Txn, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::{Incarnation, NodeId};
-use raft_kv_core::raft::{Change, Goal, Member};
-use raft_kv_core::request::Request;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::{Incarnation, NodeId};
+use raft_kv_protocol::request::Request;
 
 /// A higher limit on the size of a request is not approached, because that would be slow.
 const PADDING_BYTES_MAX: usize = 4 << 10;

@@ -1,10 +1,10 @@
 //! The requests of a large seed, which fill the store with numbered keys and drain it again.
 
 use super::{Generator, TTL_MAX};
-use raft_kv_core::api::{Delete, KeyRange, Op, Put, Txn, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::TXN_OPS_DEFAULT;
-use raft_kv_core::id::LeaseId;
+use raft_kv_protocol::api::{Delete, KeyRange, Op, Put, Txn, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::TXN_OPS_DEFAULT;
+use raft_kv_protocol::id::LeaseId;
 
 /// No other client deletes these keys. Some are too long to be stored inline.
 fn key(number: u64) -> Bytes {

@@ -1,7 +1,7 @@
 //! The browser's side of one connection attempt: a probe, and a WebSocket with binary frames.
 
 use crate::browser::dom::{self, Result};
-use raft_kv_core::wire::Frame;
+use raft_kv_protocol::wire::Frame;
 use std::cell::Cell;
 use wasm_bindgen::closure::Closure;
 use wasm_bindgen::prelude::wasm_bindgen;

@@ -1,11 +1,11 @@
 //! Finds the part of a prefix that the user may read, and scans it.
 
 use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
-use raft_kv_core::api::{Access, AuthInfo, AuthQuery, Item, KeyRange, Range, Read};
-use raft_kv_core::client::Pages;
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::Error;
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::api::{Access, AuthInfo, AuthQuery, Item, KeyRange, Range, Read};
+use raft_kv_protocol::client::Pages;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::request::Reply;
 use std::ops::ControlFlow;
 
 /// The readable part of some keys.

@@ -5,14 +5,14 @@
 
 use super::client::{self, Client, Task};
 use super::plan::Plan;
-use raft_kv_core::api::{
+use raft_kv_admin::plan::{Goal, Selection};
+use raft_kv_protocol::api::{
     Compare, Delete, KeyRange, Op, Range, RangeResult, Read, Relation, Target, Txn, TxnResult,
 };
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::plan::{Goal, Selection};
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::Reply;
 
 /// How many keys the preview of a delete lists.
 const PREVIEW_KEYS_MAX: usize = 100;

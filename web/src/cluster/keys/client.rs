@@ -3,15 +3,15 @@
 //! There is no executor: the model polls its few futures after every input.
 
 use super::query::TICKS_PER_SECOND;
-use raft_kv_core::api::{Item, RangeResult, Read, WatchRequest};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::{Call, Next, SessionPool};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::health::capitalize;
-use raft_kv_core::id::Index;
-use raft_kv_core::request::{Consistency, Request, Response};
-use raft_kv_core::time::Instant;
-use raft_kv_core::wire::Frame;
+use raft_kv_admin::health::capitalize;
+use raft_kv_protocol::api::{Item, RangeResult, Read, WatchRequest};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::{Call, Next, SessionPool};
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::id::Index;
+use raft_kv_protocol::request::{Consistency, Request, Response};
+use raft_kv_protocol::time::Instant;
+use raft_kv_protocol::wire::Frame;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::pin::Pin;

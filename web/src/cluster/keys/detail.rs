@@ -5,12 +5,12 @@ use super::client::Client;
 use super::feed::Feed;
 use super::location::{Base, Location};
 use super::query::Query;
-use raft_kv_core::api::{Item, KeyHistory, KeyRange, Read, Stamp};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_display::history;
-use raft_kv_display::value::{Format, Formatted, Value, diff};
+use raft_kv_admin::history;
+use raft_kv_admin::value::{Format, Formatted, Value, diff};
+use raft_kv_protocol::api::{Item, KeyHistory, KeyRange, Read, Stamp};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
 
 const PAGE_VERSIONS: usize = 10;
 

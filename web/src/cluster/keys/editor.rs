@@ -1,13 +1,13 @@
 //! Creates, edits or deletes a key, on condition that it is still as the user saw it.
 
 use super::client::{self, Client, Task, unexpected_reply};
-use raft_kv_core::api::{Condition, Item, Put, Write};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::request::{Reply, Request};
-use raft_kv_display::escape;
+use raft_kv_admin::escape;
+use raft_kv_protocol::api::{Condition, Item, Put, Write};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Reply, Request};
 use serde_json::Value as Json;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

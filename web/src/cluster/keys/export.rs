@@ -3,9 +3,9 @@
 use super::access;
 use super::client::Client;
 use super::location::Location;
-use raft_kv_core::api::{KeyRange, Range};
-use raft_kv_core::error::Error;
-use raft_kv_display::value::Value;
+use raft_kv_admin::value::Value;
+use raft_kv_protocol::api::{KeyRange, Range};
+use raft_kv_protocol::error::Error;
 use std::ops::ControlFlow;
 
 /// The size of the largest export, which the page must hold in memory.

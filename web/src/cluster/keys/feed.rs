@@ -6,7 +6,7 @@
 
 use super::client::Client;
 use super::query::TICKS_PER_SECOND;
-use raft_kv_core::api::{KeyRange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
+use raft_kv_protocol::api::{KeyRange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 
 const BUDGET_BYTES_PER_SECOND: usize = 64 << 10;
 

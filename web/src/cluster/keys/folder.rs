@@ -6,11 +6,11 @@ use super::listing::{Listing, Row};
 use super::past::{self, Comparison};
 use super::query::Query;
 use super::recent::{self, Recent, Scope};
-use raft_kv_core::api::{ChangePage, KeyRange, Moment, PrefixUsage, Read, Usage};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::time::UnixTime;
+use raft_kv_protocol::api::{ChangePage, KeyRange, Moment, PrefixUsage, Read, Usage};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::time::UnixTime;
 
 /// A measurement visits every key and version. These rates limit the load of a page that stays open
 /// on a busy cluster.

@@ -3,8 +3,8 @@
 //! All other reads are local, so a node that is cut off would otherwise show old keys forever.
 
 use super::client::{self, Client, Task};
-use raft_kv_core::client::{Probe, ProbeAction};
-use raft_kv_core::request::Reply;
+use raft_kv_protocol::client::{Probe, ProbeAction};
+use raft_kv_protocol::request::Reply;
 use std::time::Duration;
 
 /// A node is abandoned after this long without a successful probe. An election is much shorter.

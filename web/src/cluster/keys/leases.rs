@@ -2,13 +2,13 @@
 
 use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
 use super::locks;
-use raft_kv_core::api::{LeaseInfo, RangeResult, Read};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::LeaseId;
-use raft_kv_core::order::Order as _;
-use raft_kv_core::request::Reply;
-use raft_kv_display::value::Value;
+use raft_kv_admin::value::Value;
+use raft_kv_protocol::api::{LeaseInfo, RangeResult, Read};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::LeaseId;
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::request::Reply;
 
 const PAGE_LEASES: usize = 50;
 

@@ -7,11 +7,11 @@ use super::access::{self, Readable};
 use super::client::{Client, unexpected_reply};
 use super::locks;
 use super::query::Query;
-use raft_kv_core::api::{Item, KeyRange, Range, Read};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
+use raft_kv_protocol::api::{Item, KeyRange, Range, Read};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
 
 const PAGE_ROWS: usize = 50;
 

@@ -5,8 +5,8 @@
 
 use super::leases::LeaseFilter;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::id::{LeaseId, Revision};
 
 /// The characters that a link escapes.
 const ESCAPED: &AsciiSet =

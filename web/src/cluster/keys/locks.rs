@@ -4,10 +4,10 @@
 //! key with the lowest `create_revision` holds the lock or leads the election.
 
 use super::client::Client;
-use raft_kv_core::api::{KeyRange, Range, RangeResult, Read, SortBy};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::LeaseId;
+use raft_kv_protocol::api::{KeyRange, Range, RangeResult, Read, SortBy};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::LeaseId;
 
 /// How many contenders of a queue are read.
 const CONTENDERS_MAX: u64 = 10;

@@ -16,14 +16,14 @@ use super::query::Query;
 use super::recent::{Scope, parse_filter};
 use super::search::{self, End, Search};
 use crate::cluster::model::format::{self, Clock};
-use raft_kv_core::api::{Item, Moment};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::time::UnixTime;
-use raft_kv_core::wire::Frame;
-use raft_kv_display::history::folder_length;
-use raft_kv_display::value::Format;
+use raft_kv_admin::history::folder_length;
+use raft_kv_admin::value::Format;
+use raft_kv_protocol::api::{Item, Moment};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Index, Revision};
+use raft_kv_protocol::time::UnixTime;
+use raft_kv_protocol::wire::Frame;
 
 /// What a button does.
 #[derive(Clone)]

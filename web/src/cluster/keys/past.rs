@@ -3,15 +3,15 @@
 use super::access;
 use super::client::Client;
 use crate::cluster::model::format::Clock;
-use raft_kv_core::api::{ChangePage, ChangeQuery, KeyRange, Moment, Read, StampedChange};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::order::Order as _;
-use raft_kv_core::plan::{Baseline, Goal, Planner, Selection, Step};
-use raft_kv_core::request::{Consistency, Reply, Request, TxnLimits};
-use raft_kv_core::time::{Instant, UnixTime};
-use raft_kv_display::typed;
+use raft_kv_admin::plan::{Baseline, Goal, Planner, Selection, Step};
+use raft_kv_admin::typed;
+use raft_kv_protocol::api::{ChangePage, ChangeQuery, KeyRange, Moment, Read, StampedChange};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::request::{Consistency, Reply, Request, TxnLimits};
+use raft_kv_protocol::time::{Instant, UnixTime};
 
 /// A comparison gives up after reading this much, which also bounds its memory.
 const COMPARED_BYTES_MAX: usize = 32 << 20;

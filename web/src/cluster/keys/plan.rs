@@ -2,16 +2,16 @@
 
 use super::client::{Client, Task};
 use super::past;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::health::capitalize;
-use raft_kv_core::plan::{
+use raft_kv_admin::health::capitalize;
+use raft_kv_admin::kubernetes::Review;
+use raft_kv_admin::outcome::{Loss, Outcome, Verifier};
+use raft_kv_admin::plan::{
     BatchId, Checkpoint, Header, Instruction, Journal, Preview, Selection, Skip, Step, Writer,
 };
-use raft_kv_core::request::{Consistency, Reply, Request, Response, Status, TxnLimits};
-use raft_kv_display::kubernetes::Review;
-use raft_kv_display::outcome::{Loss, Outcome, Verifier};
-use raft_kv_display::value::{Value, diff};
+use raft_kv_admin::value::{Value, diff};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::request::{Consistency, Reply, Request, Response, Status, TxnLimits};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

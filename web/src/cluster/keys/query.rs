@@ -1,7 +1,7 @@
 //! The result of a read that is repeated when it is out of date, at a bounded rate.
 
 use super::client::{self, Task};
-use raft_kv_core::error::Error;
+use raft_kv_protocol::error::Error;
 
 /// How often the model's clock ticks.
 pub(super) const TICKS_PER_SECOND: u32 = 4;

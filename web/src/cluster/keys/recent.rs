@@ -4,14 +4,14 @@
 //! backward, and that grow where changes are rare and shrink where they are dense.
 
 use super::client::Client;
-use raft_kv_core::api::{ChangePage, ChangeQuery, KeyRange, Moment, Read};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::plan::Filter;
-use raft_kv_core::request::{Request, Status, StoreStatus, UndoStatus};
-use raft_kv_display::history::{Row, Rows};
-use raft_kv_display::kubernetes::{self, marks_namespace};
+use raft_kv_admin::history::{Row, Rows};
+use raft_kv_admin::kubernetes::{self, marks_namespace};
+use raft_kv_admin::plan::Filter;
+use raft_kv_protocol::api::{ChangePage, ChangeQuery, KeyRange, Moment, Read};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Request, Status, StoreStatus, UndoStatus};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 

@@ -5,10 +5,10 @@
 use super::access;
 use super::client::{self, Client, Task};
 use super::location::Location;
-use raft_kv_core::api::{KeyRange, Range, Read, Usage};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::time::UnixTime;
+use raft_kv_protocol::api::{KeyRange, Range, Read, Usage};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::time::UnixTime;
 use std::cell::{Ref, RefCell};
 use std::ops::ControlFlow;
 use std::rc::Rc;

@@ -8,10 +8,10 @@ use super::location::Location;
 use super::model::Action;
 use super::query::TICKS_PER_SECOND;
 use fixture::Fixture;
-use raft_kv_core::api::{Access, AuthChange, Caller, KeyRange, Permission, Secret, Write};
-use raft_kv_core::id::{Index, LeaseId};
-use raft_kv_core::wire::Frame;
-use raft_kv_display::escape;
+use raft_kv_admin::escape;
+use raft_kv_protocol::api::{Access, AuthChange, Caller, KeyRange, Permission, Secret, Write};
+use raft_kv_protocol::id::{Index, LeaseId};
+use raft_kv_protocol::wire::Frame;
 
 fn rows(browser: &Fixture) -> Vec<String> {
     let name = |row: &Row| match row {

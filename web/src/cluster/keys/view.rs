@@ -13,8 +13,8 @@ use super::leases::LeaseFilter;
 use super::location::Location;
 use super::model::{Action, Model};
 use crate::render::vnode::VNode;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
 use widgets::{Buttons, text};
 
 /// The selectors of the elements that [`Screen::regions`] fill, in the same order.

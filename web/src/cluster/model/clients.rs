@@ -1,10 +1,10 @@
 //! The rates of each node's clients, from successive totals.
 
-use raft_kv_core::error::Error;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::order::Order as _;
-use raft_kv_core::telemetry::ClientUsage;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::telemetry::ClientUsage;
+use raft_kv_protocol::time::Instant;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;

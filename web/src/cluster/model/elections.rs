@@ -3,10 +3,10 @@
 use super::events::ClusterEvent;
 use super::format;
 use super::node_history::NodeHistories;
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::{Event, StepDownReason};
-use raft_kv_core::telemetry::node_history::NodeEvent;
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::{Event, StepDownReason};
+use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::telemetry::node_history::NodeEvent;
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 /// A leader that steps down within this time after a stall does so because of the stall.

@@ -6,10 +6,10 @@
 
 use super::format;
 use super::node_history::{NodeHistories, ProcessHistory};
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::{Event, StepDownReason};
-use raft_kv_core::telemetry::node_history::{NodeEvent, Record};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::{Event, StepDownReason};
+use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::telemetry::node_history::{NodeEvent, Record};
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 /// The largest error of a clock offset that the merge repairs.

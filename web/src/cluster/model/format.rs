@@ -1,7 +1,7 @@
 //! Times, durations and quantities as text.
 
 use crate::render::vnode::decimal;
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::time::{Instant, micros};
 use std::time::Duration;
 
 /// How to display the times of a cluster's history.
@@ -104,7 +104,7 @@ pub fn number(value: f64) -> String {
 
 /// A size in binary units.
 pub fn bytes(value: f64) -> String {
-    raft_kv_core::text::size(value as u64)
+    raft_kv_protocol::text::size(value as u64)
 }
 
 /// `1 voter` or `3 voters`.

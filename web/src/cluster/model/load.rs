@@ -3,11 +3,11 @@
 use super::node_history::{NodeHistories, ProcessHistory};
 use super::roles::Lane;
 use super::window::Window;
-use raft_kv_core::error::Limit;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Event;
-use raft_kv_core::telemetry::node_history::{Latency, NodeEvent, Sample};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::Event;
+use raft_kv_protocol::error::Limit;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::telemetry::node_history::{Latency, NodeEvent, Sample};
+use raft_kv_protocol::time::Instant;
 use std::ops::Range;
 use std::time::Duration;
 

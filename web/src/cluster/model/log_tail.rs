@@ -3,8 +3,8 @@
 //! While a lease exists, the leader appends a tick up to twice a second, and its holder renews it.
 //! An excerpt then covers only a few seconds, and would soon show nothing else.
 
-use raft_kv_core::id::{Index, Term};
-use raft_kv_core::request::{EntryContent, EntrySummary, LogExcerpt};
+use raft_kv_protocol::id::{Index, Term};
+use raft_kv_protocol::request::{EntryContent, EntrySummary, LogExcerpt};
 
 /// The number of items that are kept: more than fit on a screen.
 const ITEMS_MAX: usize = 24;

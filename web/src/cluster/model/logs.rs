@@ -6,9 +6,9 @@
 //! requests, and a busy one gets one per node and second.
 
 use super::log_tail::LogTail;
-use raft_kv_core::health::{ClusterState, Fault};
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::request::{LogExcerpt, Request, Status};
+use raft_kv_admin::health::{ClusterState, Fault};
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::request::{LogExcerpt, Request, Status};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A round asks for this many indexes before the end of the longest log, and for a few after it.

@@ -4,9 +4,9 @@
 //! which then replaces their copies. Each copy knows the offset that converts its times to the
 //! observer's clock.
 
-use raft_kv_core::id::NodeId;
-use raft_kv_core::telemetry::node_history::{Cursor, NodeEvent, NodeHistory, Record, Sample};
-use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::telemetry::node_history::{Cursor, NodeEvent, NodeHistory, Record, Sample};
+use raft_kv_protocol::time::{Instant, UnixTime};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 

@@ -6,8 +6,8 @@ use super::incidents::{self, Incident};
 use super::node_history::NodeHistories;
 use super::roles::{self, Lane};
 use super::window::Window;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -6,11 +6,11 @@
 use super::events::ClusterEvent;
 use super::node_history::NodeHistories;
 use crate::simulation::role::Role;
-use raft_kv_core::health::{ClusterState, Fault, Member};
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::{Event, RoleName};
-use raft_kv_core::telemetry::node_history::NodeEvent;
-use raft_kv_core::time::Instant;
+use raft_kv_admin::health::{ClusterState, Fault, Member};
+use raft_kv_consensus::{Event, RoleName};
+use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::telemetry::node_history::NodeEvent;
+use raft_kv_protocol::time::Instant;
 
 /// The maximum number of lanes. It leaves room for members that have been replaced.
 const LANES_MAX: usize = 32;

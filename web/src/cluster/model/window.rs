@@ -1,6 +1,6 @@
 //! The span of time that a chart or the timeline shows.
 
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::time::{Instant, micros};
 use std::time::Duration;
 
 /// A span of time, including both ends.

@@ -4,7 +4,7 @@
 use crate::cluster::model::format::Clock;
 use crate::cluster::model::window::Window;
 use crate::render::vnode::{VNode, decimal};
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::time::{Instant, micros};
 
 /// The maximum number of labels, which must fit on a phone.
 const TICKS_MAX: u64 = 5;

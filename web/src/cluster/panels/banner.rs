@@ -1,7 +1,7 @@
 //! The health banner, and the icon that repeats it in the browser's tab.
 
 use crate::render::vnode::VNode;
-use raft_kv_core::health::{Health, Level};
+use raft_kv_admin::health::{Health, Level};
 
 /// The banner.
 pub fn draw(health: &Health) -> VNode {

@@ -6,9 +6,9 @@ use crate::cluster::model::incidents::Incident;
 use crate::cluster::model::load::Load;
 use crate::cluster::model::window::Window;
 use crate::render::vnode::{VNode, decimal, length};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::telemetry::node_history::Latency;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::telemetry::node_history::Latency;
+use raft_kv_protocol::time::Instant;
 
 /// The maximum number of incidents marked. More would merge into a block.
 const MARKERS_MAX: usize = 100;

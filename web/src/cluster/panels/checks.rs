@@ -2,8 +2,8 @@
 
 use super::banner;
 use crate::render::vnode::VNode;
-use raft_kv_core::health::{Health, Level, capitalize};
-use raft_kv_core::order::Order as _;
+use raft_kv_admin::health::{Health, Level, capitalize};
+use raft_kv_protocol::order::Order as _;
 use std::cmp::Reverse;
 
 /// One list item per check, the most urgent first.

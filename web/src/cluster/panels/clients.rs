@@ -3,10 +3,10 @@
 use crate::cluster::model::clients::Clients;
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_kv_core::error::Error;
-use raft_kv_core::health::{ClusterState, list_nodes};
-use raft_kv_core::time::Instant;
-use raft_kv_display::escape;
+use raft_kv_admin::escape;
+use raft_kv_admin::health::{ClusterState, list_nodes};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::time::Instant;
 
 const ROWS_MAX: usize = 20;
 

@@ -5,7 +5,7 @@ use crate::cluster::model::format::{self, Clock};
 use crate::cluster::model::incidents::{Incident, Kind};
 use crate::cluster::model::replay::Past;
 use crate::render::vnode::VNode;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 
 /// The maximum number of rows in a list.
 const ROWS_MAX: usize = 200;

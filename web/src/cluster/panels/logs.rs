@@ -7,10 +7,10 @@ use crate::cluster::scene;
 use crate::view::options::ViewOptions;
 use crate::view::scene::Scene;
 use crate::view::scene::logs::{Cell, Logs, Progress, Row};
-use raft_kv_core::health::ClusterState;
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::request::{EntryContent, LogExcerpt};
-use raft_kv_display::escape;
+use raft_kv_admin::escape;
+use raft_kv_admin::health::ClusterState;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::request::{EntryContent, LogExcerpt};
 
 /// The members with their logs, for [`render::logs`](crate::render::logs).
 pub fn scene(state: Option<&ClusterState>, sampler: &LogSampler, options: &ViewOptions) -> Scene {

@@ -2,10 +2,10 @@
 
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_kv_core::health::{ClusterState, capitalize};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::request::Status;
-use raft_kv_core::telemetry::bundle::Diagnostics;
+use raft_kv_admin::health::{ClusterState, capitalize};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::request::Status;
+use raft_kv_protocol::telemetry::bundle::Diagnostics;
 
 /// A heading and a list of facts, or the reason why there are none.
 pub fn draw(state: Option<&ClusterState>, id: NodeId) -> Vec<VNode> {

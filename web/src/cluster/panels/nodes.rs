@@ -4,10 +4,10 @@ use crate::cluster::model::node_history::NodeHistories;
 use crate::cluster::model::{format, roles};
 use crate::render::format::term_class;
 use crate::render::vnode::VNode;
-use raft_kv_core::health::{ClusterState, Fault, Member};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::NotReady;
-use raft_kv_core::time::Instant;
+use raft_kv_admin::health::{ClusterState, Fault, Member};
+use raft_kv_consensus::NotReady;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use std::time::Duration;
 
 /// One table row per member. A row opens its node's details, and the `selected` one closes them.

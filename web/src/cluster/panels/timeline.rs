@@ -8,8 +8,8 @@ use crate::cluster::model::window::Window;
 use crate::render::format::term_class;
 use crate::render::vnode::VNode;
 use crate::simulation::role::Role;
-use raft_kv_core::health::capitalize;
-use raft_kv_core::time::Instant;
+use raft_kv_admin::health::capitalize;
+use raft_kv_protocol::time::Instant;
 
 /// The distance between two lanes, in pixels.
 const LANE_HEIGHT: f64 = 38.0;

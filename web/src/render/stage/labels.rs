@@ -7,7 +7,7 @@ use crate::render::svg;
 use crate::render::vnode::VNode;
 use crate::view::geometry::{Point, Rect};
 use crate::view::scene::{Degradation, Link, Message, Scene};
-use raft_kv_core::order::Order as _;
+use raft_kv_protocol::order::Order as _;
 
 /// Steps away from a label's ideal position, in order of preference.
 const STEPS: [f64; 11] = [0.0, -1.0, 1.0, -2.0, 2.0, -3.0, 3.0, -4.0, 4.0, -5.0, 5.0];

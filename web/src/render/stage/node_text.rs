@@ -4,8 +4,8 @@ use super::options::StageOptions;
 use crate::render::format::short_index;
 use crate::simulation::role::Role;
 use crate::view::scene::{BallotState, Membership, Node, Scene};
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::majority;
+use raft_kv_consensus::majority;
+use raft_kv_protocol::id::{NodeId, Term};
 
 /// Everything that the stage shows about a node, for screen readers and as a tooltip.
 pub(super) fn accessible_name(scene: &Scene, node: &Node, options: &StageOptions) -> String {

@@ -9,7 +9,7 @@ use crate::simulation::role::Role;
 use crate::view::geometry::{Point, Rect};
 use crate::view::layout::{HALO, LINE_HEIGHT};
 use crate::view::scene::{Ballot, BallotState, Link, Membership, Node, Scene};
-use raft_kv_core::health::capitalize;
+use raft_kv_admin::health::capitalize;
 
 /// The smallest radius of a node that has space for a crown and for the word "term".
 const DETAILED_RADIUS_MIN: f64 = 26.0;

@@ -1,7 +1,7 @@
 //! Options that simplify the stage or direct the reader's attention.
 
 use crate::render::vnode::VNode;
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 
 /// The parts of the stage to show. By default, all but the names of messages are shown, and can be
 /// selected.

@@ -5,7 +5,7 @@ use crate::render::vnode::VNode;
 use crate::view::geometry::{Point, Rect};
 use crate::view::layout::{HALO, LINE_HEIGHT, Zone};
 use crate::view::scene::{Node, Scene, Side};
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 
 /// Shaded columns with dividers if the layout has moved the sides apart. Otherwise, as when links
 /// are cut in one direction, each side is shaded within the ring.

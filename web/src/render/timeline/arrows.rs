@@ -6,7 +6,7 @@ use crate::render::vnode::VNode;
 use crate::simulation::record::Arrow;
 use crate::view::geometry::Point;
 use crate::view::scene::timeline::IN_FLIGHT;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 
 /// Path data for a small circle around the current point.
 const REJECTION_DOT: &str = "m-2.5 0a2.5 2.5 0 1 0 0-.01";

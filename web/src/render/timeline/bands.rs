@@ -7,8 +7,8 @@ use crate::render::vnode::VNode;
 use crate::simulation::record::RoleSpan;
 use crate::simulation::role::Role;
 use crate::view::geometry::Point;
-use raft_kv_core::health::capitalize;
-use raft_kv_core::time::Instant;
+use raft_kv_admin::health::capitalize;
+use raft_kv_protocol::time::Instant;
 
 /// The narrowest band, in pixels. This bounds the size of a long run's picture.
 const WIDTH_MIN: f64 = 2.0;

@@ -4,8 +4,8 @@ use crate::render::svg;
 use crate::render::vnode::VNode;
 use crate::view::geometry::Point;
 use crate::view::scene::timeline::Timeline;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::{Instant, micros};
 
 /// The width of the lanes' names.
 pub(super) const LEFT: f64 = 24.0;

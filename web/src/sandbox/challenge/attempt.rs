@@ -8,7 +8,7 @@ use super::Challenge;
 use crate::simulation::recipe::Recipe;
 use crate::simulation::run::Run;
 use crate::simulation::script::condition::Baseline;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;
 
 /// The most steps that are judged: several simulated minutes. Each new command replays them.

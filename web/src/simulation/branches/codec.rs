@@ -8,7 +8,7 @@
 //! Times are in microseconds. `COUNT` detects a link that was cut off between two branches.
 
 use crate::simulation::recipe::{STEPS_MAX, format_timed, parse_timed};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;
 use std::fmt;
 

@@ -3,12 +3,12 @@
 //! Nodes and messages are IDs, durations are in microseconds, and rates are per million. In keys
 //! and values, any byte other than an ASCII letter or digit is `!` and 2 hexadecimal digits.
 
-use raft_kv_core::api::Condition;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Limits;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Goal;
-use raft_kv_core::time::micros;
+use raft_kv_consensus::Goal;
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::micros;
 use raft_kv_sim::faults::{DELAY_MAX, RATE_PPM_MAX, RATE_PPM_MIN};
 use raft_kv_sim::lock_client::{LockAction, LockClientId};
 use raft_kv_sim::{Command, MessageAction};

@@ -1,9 +1,9 @@
 //! The messages between nodes, which the timeline draws as arrows.
 
 use crate::simulation::message::{MessageKind, classify};
-use raft_kv_core::collections::ChunkedVec;
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::time::Instant;
+use raft_kv_consensus::internal::ChunkedVec;
+use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::{Endpoint, Flight, Sim};
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use crate::simulation::record::retention::{ITEMS_MAX, trim_oldest};
 use crate::simulation::role::{Role, RoleSpan};
-use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Node;
 
 /// The roles of one node over time.

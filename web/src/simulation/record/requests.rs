@@ -2,7 +2,7 @@
 
 use crate::simulation::record::retention::{ITEMS_MAX, trim_oldest};
 use crate::simulation::text;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Sim;
 
 /// The number of concurrent requests that are recorded. The timeline has a row for each.

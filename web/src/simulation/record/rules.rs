@@ -4,12 +4,12 @@
 use crate::simulation::record::retention::{ITEMS_MAX, trim_oldest};
 use crate::simulation::role::Role;
 use crate::simulation::rule::Rule;
-use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::{
+use raft_kv_consensus::{
     AppendResult, Body, Event, Mode, Payload, Raft, StepDownReason, VoteRejection,
 };
-use raft_kv_core::replica::{Envelope, PeerBody, Replica};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::{Index, NodeId, Term};
+use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Envelope, PeerBody, Replica};
 use raft_kv_sim::trace::{Line, TraceEvent};
 use raft_kv_sim::{Command, Node, Packet, Sim};
 use std::collections::VecDeque;

@@ -1,7 +1,7 @@
 //! Chooses what to offer for inspection when a check fails.
 
 use crate::simulation::selection::Selection;
-use raft_kv_core::id::{Index, NodeId};
+use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_sim::{Node, Sim};
 
 /// Returns the leaders, the node that acted last, and the first committed entry that one of these

@@ -1,8 +1,8 @@
 //! Saved states of a run, from which a seek replays.
 
 use crate::simulation::play::Play;
-use raft_kv_core::id::{Incarnation, NodeId};
-use raft_kv_core::raft::Durable;
+use raft_kv_consensus::Durable;
+use raft_kv_protocol::id::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

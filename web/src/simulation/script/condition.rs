@@ -3,9 +3,9 @@
 
 use super::messages::MessageFilter;
 use crate::simulation::run::Run;
-use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::{Event, HardState, Log, Raft, Role, RoleName};
-use raft_kv_core::replica::Replica;
+use raft_kv_consensus::{Event, HardState, Log, Raft, Role, RoleName};
+use raft_kv_protocol::id::{Index, NodeId, Term};
+use raft_kv_replica::Replica;
 use raft_kv_sim::linearizability::Outcome;
 use raft_kv_sim::lock_client::LockClientId;
 use raft_kv_sim::trace::TraceEvent;

@@ -1,8 +1,8 @@
 //! Selects messages in flight by their kind, sender and recipient.
 
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{AppendResult, Body};
-use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_consensus::{AppendResult, Body};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_replica::{Envelope, PeerBody};
 use raft_kv_sim::{Endpoint, Flight, Packet, Sim};
 
 type Predicate = fn(&Packet) -> bool;

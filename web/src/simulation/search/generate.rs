@@ -3,8 +3,8 @@
 
 use crate::simulation::recipe::{Cluster, Recipe};
 use crate::simulation::search::target::Target;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::options::{Fault, FaultOptions, PLAYGROUND_NODES_MAX, TargetedFaults};
 use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options};

@@ -5,7 +5,7 @@ use crate::simulation::search::generate::{RUN_END, random_recipe};
 use crate::simulation::search::progress::Effort;
 use crate::simulation::search::target::Target;
 use crate::simulation::search::trial::{Found, first_match};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::shrink::minimize;
 
 /// The smallest cluster tried. With fewer nodes, a majority is the whole cluster.

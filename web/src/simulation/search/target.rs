@@ -1,6 +1,6 @@
 //! The situations that a seed search can find.
 
-use raft_kv_core::id::Term;
+use raft_kv_protocol::id::Term;
 use raft_kv_sim::{Point, Sim};
 
 /// A situation to search for.

@@ -5,7 +5,7 @@ use crate::simulation::play::Play;
 use crate::simulation::recipe::{Recipe, STEPS_MAX};
 use crate::simulation::search::progress::Effort;
 use crate::simulation::search::target::{Detector, Target};
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 
 /// A run that reaches a target.
 #[derive(Clone, Debug, PartialEq, Eq)]

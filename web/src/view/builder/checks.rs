@@ -6,7 +6,7 @@ use crate::simulation::demos::Demo;
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
 use crate::simulation::text;
-use raft_kv_core::health::capitalize;
+use raft_kv_admin::health::capitalize;
 use raft_kv_sim::{HarmKind, Property, Sim, Violation};
 
 /// The status of every check at the current step.

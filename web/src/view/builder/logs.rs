@@ -7,9 +7,9 @@ use crate::view::options::ViewOptions;
 use crate::view::query;
 use crate::view::scene::Node;
 use crate::view::scene::logs::{Cell, Logs, Progress, Row};
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::Role;
-use raft_kv_core::replica::Replica;
+use raft_kv_consensus::Role;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_replica::Replica;
 use raft_kv_sim::Sim;
 
 pub(super) fn build(run: &Run, options: &ViewOptions, nodes: &[Node]) -> Logs {

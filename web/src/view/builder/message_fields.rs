@@ -5,9 +5,9 @@
 
 use super::message_text;
 use crate::view::scene::MessageDetails;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::{AppendResult, Body, Message};
-use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_consensus::{AppendResult, Body, Message};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_replica::{Envelope, PeerBody};
 use raft_kv_sim::{Endpoint, Flight, Packet};
 
 macro_rules! fields {

@@ -2,12 +2,12 @@
 
 use crate::simulation::text::Readable;
 use crate::view::log::entry_label;
-use raft_kv_core::api::{Outcome, TxnResult};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::{AppendResult, Body, Entry, VoteRejection};
-use raft_kv_core::replica::PeerBody;
-use raft_kv_core::request::{Reply, Response};
+use raft_kv_consensus::{AppendResult, Body, Entry, VoteRejection};
+use raft_kv_protocol::api::{Outcome, TxnResult};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{EntryId, Index, NodeId};
+use raft_kv_protocol::request::{Reply, Response};
+use raft_kv_replica::PeerBody;
 use raft_kv_sim::Packet;
 use raft_kv_sim::display::{Abbreviated, DisplayRequest};
 

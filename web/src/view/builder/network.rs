@@ -5,8 +5,8 @@ use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::query;
 use crate::view::scene::{Degradation, Link, Side};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Configuration;
+use raft_kv_consensus::Configuration;
+use raft_kv_protocol::id::NodeId;
 use raft_kv_sim::{Node, Sim};
 use std::time::Duration;
 

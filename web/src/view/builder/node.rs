@@ -6,9 +6,9 @@ use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::query::{self, HUNG_SYNC};
 use crate::view::scene::{Ballot, BallotState, LeaderWait, Machine, Node};
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::{self, Body, Configuration, Goal, Raft};
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_consensus::{self as raft, Body, Configuration, Goal, Raft};
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::time::{Instant, micros};
 use raft_kv_sim::Sim;
 
 pub(super) fn build(

@@ -5,9 +5,9 @@ use crate::simulation::rule::{Rule, SECTIONS};
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
 use crate::view::query;
-use raft_kv_core::id::NodeId;
-use raft_kv_core::order::Order as _;
-use raft_kv_core::raft::Extensions;
+use raft_kv_consensus::Extensions;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::order::Order as _;
 use raft_kv_sim::Options;
 
 /// The rules that the nodes follow.

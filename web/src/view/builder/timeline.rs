@@ -10,8 +10,8 @@ use crate::simulation::selection::Selection;
 use crate::view::scene::timeline::{
     BranchInfo, Comparison, Flag, IN_FLIGHT, Lane, Omission, Timeline, Window,
 };
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::{Instant, micros};
 use std::time::Duration;
 
 /// The most arrows in a timeline. More would be illegible and slow to draw.

@@ -4,7 +4,7 @@ use crate::simulation::event::EventKind;
 use crate::simulation::message::MessageKind;
 use crate::simulation::role::Role;
 use crate::view::scene::{Ballot, BallotState, Node, Outlook, Scene};
-use raft_kv_core::id::Term;
+use raft_kv_protocol::id::Term;
 
 /// The headline for a cluster without a leader.
 pub(super) fn describe(scene: &Scene) -> String {

@@ -4,7 +4,7 @@ use super::{election, replication};
 use crate::simulation::event::EventKind;
 use crate::simulation::role::Role;
 use crate::view::scene::{LeaderWait, Link, Membership, Node, Outlook, Scene};
-use raft_kv_core::raft::{Event, VoteRejection, majority};
+use raft_kv_consensus::{Event, VoteRejection, majority};
 
 /// Returns a headline if its situation applies to the scene and its leader.
 type Situation = fn(&Scene, &Node) -> Option<String>;

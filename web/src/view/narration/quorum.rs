@@ -2,8 +2,8 @@
 
 use super::election;
 use crate::view::scene::{Node, Outlook, Scene};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::majority;
+use raft_kv_consensus::majority;
+use raft_kv_protocol::id::NodeId;
 
 pub(super) fn describe(scene: &Scene) -> Option<String> {
     if scene.outlook == Outlook::EntriesInFlight && scene.leader().is_none() {

@@ -4,7 +4,7 @@ use crate::simulation::message::MessageKind;
 use crate::simulation::role::Role;
 use crate::view::scene::logs::Cell;
 use crate::view::scene::{Membership, Node, Scene};
-use raft_kv_core::id::Index;
+use raft_kv_protocol::id::Index;
 
 /// Reports the progress of the leader's last entry, until it is committed.
 pub(super) fn uncommitted_entry(scene: &Scene, leader: &Node) -> Option<String> {

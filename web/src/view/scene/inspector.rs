@@ -1,7 +1,7 @@
 //! The contents of the inspector panel.
 
 use crate::simulation::event::RunEvent;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::time::Instant;
 use std::rc::Rc;
 
 /// The maximum number of events in the inspector.

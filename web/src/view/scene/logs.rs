@@ -1,6 +1,6 @@
 //! The nodes' logs as a table, with a row per node and a column per index.
 
-use raft_kv_core::id::{EntryId, Index, Term};
+use raft_kv_protocol::id::{EntryId, Index, Term};
 
 /// The same range of indexes from every node's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

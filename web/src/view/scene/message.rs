@@ -2,7 +2,7 @@
 
 use crate::simulation::message::MessageKind;
 use crate::view::geometry::Point;
-use raft_kv_core::id::Term;
+use raft_kv_protocol::id::Term;
 
 /// A message in flight.
 #[derive(Clone, Debug, PartialEq)]

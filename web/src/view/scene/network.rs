@@ -1,6 +1,6 @@
 //! Links and partitions in the scene.
 
-use raft_kv_core::id::NodeId;
+use raft_kv_protocol::id::NodeId;
 
 /// The link between two nodes. "Forward" is from the lower ID to the higher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

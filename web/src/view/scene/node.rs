@@ -2,7 +2,7 @@
 
 use crate::simulation::role::Role;
 use crate::view::geometry::Point;
-use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_protocol::id::{Index, NodeId, Term};
 
 /// A node's position and state.
 #[derive(Clone, Debug, PartialEq)]

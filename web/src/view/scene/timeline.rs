@@ -2,8 +2,8 @@
 
 use crate::simulation::event::EventKind;
 use crate::simulation::record::{Arrow, RequestSpan, RoleSpan};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::{Instant, micros};
 use std::time::Duration;
 
 /// The visible interval of time.

@@ -4,8 +4,8 @@
 //! would take minutes to list, and all the inodes of a small file system.
 
 use crate::archive::envelope::CONTENT_BYTES;
-use raft_kv_core::api::Segment;
-use raft_kv_core::raft::LogSize;
+use raft_kv_consensus::LogSize;
+use raft_kv_protocol::api::Segment;
 use std::mem::take;
 
 /// This many segments are merged, unless they fill an object sooner.
@@ -42,10 +42,10 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::api::Point;
-    use raft_kv_core::id::{Index, Term};
-    use raft_kv_core::raft::{Entry, Payload};
-    use raft_kv_core::time::ClusterTime;
+    use raft_kv_consensus::{Entry, Payload};
+    use raft_kv_protocol::api::Point;
+    use raft_kv_protocol::id::{Index, Term};
+    use raft_kv_protocol::time::ClusterTime;
 
     /// The first and the last entry of each merge, for segments of one entry of this size.
     fn merges(indexes: impl IntoIterator<Item = u64>, bytes: usize) -> Vec<(u64, u64)> {

@@ -9,13 +9,13 @@ use crate::etcd_messages::{key_value, permission_message};
 use crate::format::bbolt::{self, Bucket, Record};
 use crate::format::{Content, Failure};
 use prost::Message as _;
-use raft_kv_core::api::{Lineage, Name, Permission, ROOT};
-use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::store::Store;
-use raft_kv_core::store::auth::migration::{AuthTables, UserRecord};
-use raft_kv_core::wal::Snapshot;
 use raft_kv_etcd_api::authpb::UserAddOptions;
+use raft_kv_log::wal::Snapshot;
 use raft_kv_net::password::{BCRYPT_COST_DEFAULT, bcrypt_cost_of, random_bytes};
+use raft_kv_protocol::api::{Lineage, Name, Permission, ROOT};
+use raft_kv_protocol::id::{LeaseId, Revision};
+use raft_kv_store::Store;
+use raft_kv_store::auth::migration::{AuthTables, UserRecord};
 use std::iter;
 
 /// Encodes a snapshot up to its checksum; see [`Format::encode`](crate::Format::encode).

@@ -14,18 +14,18 @@ use crate::progress::Progress;
 use crate::{Backup, Scratch, Source};
 use hashbrown::HashMap;
 use prost::Message;
-use raft_kv_core::api::{Access, Item, NAME_BYTES_MAX, Name, Permission, ROOT, Secret};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
-use raft_kv_core::id::{ClusterId, EntryId, Incarnation, LeaseId, NodeId, Revision};
-use raft_kv_core::raft::{Configuration, Member, SnapshotMeta};
-use raft_kv_core::store::auth::migration::{AuthTables, UserRecord};
-use raft_kv_core::store::auth::{AUTH_BYTES_MAX, Auth};
-use raft_kv_core::store::restore::Import;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_consensus::{Configuration, Member, SnapshotMeta};
 use raft_kv_etcd_api::etcdserverpb::{AlarmMember, AlarmType};
 use raft_kv_etcd_api::mvccpb::KeyValue;
+use raft_kv_log::wal::Snapshot;
 use raft_kv_net::password::{self, BCRYPT_COST_DEFAULT, BCRYPT_COSTS};
+use raft_kv_protocol::api::{Access, Item, NAME_BYTES_MAX, Name, Permission, ROOT, Secret};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
+use raft_kv_protocol::id::{ClusterId, EntryId, Incarnation, LeaseId, NodeId, Revision};
+use raft_kv_store::auth::migration::{AuthTables, UserRecord};
+use raft_kv_store::auth::{AUTH_BYTES_MAX, Auth};
+use raft_kv_store::restore::Import;
 use std::io::{Read, Seek};
 
 /// The known values of `storageVersion`, which etcd writes from 3.6 on. They have the same records.

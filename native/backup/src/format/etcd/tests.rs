@@ -3,12 +3,12 @@ use crate::format::bbolt::{self, Reader, Record};
 use crate::format::{self, FormatError};
 use crate::progress::Progress;
 use crate::{Backup, Format};
-use raft_kv_core::api::Secret;
-use raft_kv_core::id::LeaseId;
-use raft_kv_core::store::Store;
-use raft_kv_core::store::auth::Auth;
-use raft_kv_core::store::auth::migration::AuthTables;
 use raft_kv_net::password;
+use raft_kv_protocol::api::Secret;
+use raft_kv_protocol::id::LeaseId;
+use raft_kv_store::Store;
+use raft_kv_store::auth::Auth;
+use raft_kv_store::auth::migration::AuthTables;
 use std::io::Cursor;
 
 /// See `fixtures/make.sh` for their content.
@@ -215,12 +215,12 @@ fn only_a_cluster_that_has_been_in_etcd_changes_to_bcrypt() {
 
 #[test]
 fn snapshot_names_the_very_cluster_that_wrote_it_until_etcd_has_run_on_it() {
-    use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
-    use raft_kv_core::raft::{Configuration, Member};
+    use raft_kv_consensus::{Configuration, Member};
+    use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId};
 
     let voters = [Member::new(NodeId(4), "drill:8001")];
     let store = Store::default().restored(1, Incarnation(1)).unwrap();
-    let mut snapshot = raft_kv_core::wal::Snapshot { store, ..Default::default() };
+    let mut snapshot = raft_kv_log::wal::Snapshot { store, ..Default::default() };
     snapshot.meta.configuration =
         Configuration { cluster_incarnation: Incarnation(2), ..Configuration::initial(&voters) };
     let drill = Backup::new(crate::Source::Cluster, ClusterId(9), snapshot);

@@ -6,8 +6,8 @@
 
 use crate::memory::Memory;
 use hashbrown::HashMap;
-use raft_kv_core::api::Name;
-use raft_kv_core::error::Error;
+use raft_kv_protocol::api::Name;
+use raft_kv_protocol::error::Error;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Lets concurrent callers share a read, without giving any of them a stale result.
 
-use raft_kv_core::error::Error;
+use raft_kv_protocol::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;

@@ -7,9 +7,9 @@ use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hashbrown::HashMap;
-use raft_kv_core::api::{Caller, Name, Secret};
-use raft_kv_core::id::ClusterId;
-use raft_kv_core::store::auth::Auth;
+use raft_kv_protocol::api::{Caller, Name, Secret};
+use raft_kv_protocol::id::ClusterId;
+use raft_kv_store::auth::Auth;
 use std::sync::{Mutex, PoisonError};
 
 /// The most tokens whose last use a node remembers.
@@ -147,10 +147,10 @@ fn hmac_key(key: &Secret) -> hmac::Key {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use raft_kv_core::api::{AuthChange, Command, ROOT, Write};
-    use raft_kv_core::id::Index;
-    use raft_kv_core::store::Store;
-    use raft_kv_core::time::ClusterTime;
+    use raft_kv_protocol::api::{AuthChange, Command, ROOT, Write};
+    use raft_kv_protocol::id::Index;
+    use raft_kv_protocol::time::ClusterTime;
+    use raft_kv_store::Store;
 
     const LIFETIME_SECS: u64 = 3_600;
     const IDLE_SECS: u64 = 300;

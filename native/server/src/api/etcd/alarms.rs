@@ -1,13 +1,13 @@
 //! etcd's alarms: those that an administrator has raised, and those that a node's status implies.
 
 use super::backend::Backend;
-use raft_kv_core::api::{Alarm, Write};
-use raft_kv_core::error::AlarmKind;
-use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_core::raft::DiskHealth;
-use raft_kv_core::request;
+use raft_kv_consensus::DiskHealth;
 use raft_kv_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, AlarmType};
+use raft_kv_protocol::api::{Alarm, Write};
+use raft_kv_protocol::error::AlarmKind;
+use raft_kv_protocol::id::{NodeId, Revision};
+use raft_kv_protocol::request;
 use std::collections::BTreeSet;
 use tonic::Status;
 

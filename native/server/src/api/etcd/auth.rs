@@ -6,11 +6,11 @@ use crate::api::auth::Remote;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raft_kv_backup::etcd_messages::{permission, permission_message};
-use raft_kv_core::api::{AuthChange, AuthInfo, AuthQuery, Read, Secret, Write};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::wire::Credentials;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, auth_server::Auth};
 use raft_kv_net::password;
+use raft_kv_protocol::api::{AuthChange, AuthInfo, AuthQuery, Read, Secret, Write};
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::wire::Credentials;
 use std::net::IpAddr;
 use tonic::{Request, Response, Status};
 

@@ -6,16 +6,16 @@
 pub(super) use raft_kv_backup::etcd_messages::{copied, key_range, key_value, numbers, shared};
 
 use super::errors::{self, invalid};
-use raft_kv_core::api::{
-    Compare, Delete, Item, KeyRange, Op, OpResult, Put, Range, RangeResult, Relation,
-    RevisionBounds, SortBy, Target, Txn, TxnResult,
-};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_kv_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raft_kv_etcd_api::etcdserverpb::{self as pb, ResponseHeader, request_op, response_op};
+use raft_kv_protocol::api::{
+    Compare, Delete, Item, KeyRange, Op, OpResult, Put, Range, RangeResult, Relation,
+    RevisionBounds, SortBy, Target, Txn, TxnResult,
+};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{LeaseId, Revision};
 use tonic::Status;
 
 /// A revision, or `None` for 0 and below.

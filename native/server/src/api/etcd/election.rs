@@ -2,10 +2,10 @@
 
 use super::backend::{Answer, Backend, Outbox, requires_leader};
 use super::{convert, errors, queue};
-use raft_kv_core::api::{Item, RangeResult, TxnResult};
-use raft_kv_core::client::lock::{Held, Observation, Place, Tenure};
-use raft_kv_core::id::Revision;
 use raft_kv_etcd_api::v3electionpb::{self as pb, election_server::Election};
+use raft_kv_protocol::api::{Item, RangeResult, TxnResult};
+use raft_kv_protocol::client::lock::{Held, Observation, Place, Tenure};
+use raft_kv_protocol::id::Revision;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 

@@ -1,7 +1,7 @@
 //! etcd's status codes and error texts. Clients match the texts, so they must be exact.
 
 use crate::api::MESSAGE_CHARS_MAX;
-use raft_kv_core::error::{AlarmKind, AuthError, ConfChangeError, Error};
+use raft_kv_protocol::error::{AlarmKind, AuthError, ConfChangeError, Error};
 use tonic::{Code, Status};
 
 /// An error with one of etcd's texts.

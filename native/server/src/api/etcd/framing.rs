@@ -76,7 +76,7 @@ impl Encoded {
         message.encode(self.tail()).expect("a vector grows as needed");
     }
 
-    pub(super) fn push_shared(&mut self, bytes: &raft_kv_core::bytes::Bytes) {
+    pub(super) fn push_shared(&mut self, bytes: &raft_kv_protocol::bytes::Bytes) {
         if bytes.len() < SHARED_BYTES_MIN {
             return self.tail().extend_from_slice(bytes);
         }

@@ -8,10 +8,10 @@ use super::framing::Encoded;
 use crate::inbox::FRAGMENT_BYTES_MAX;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use raft_kv_core::api::{Item, KeyChange};
-use raft_kv_core::bytes::Bytes;
 use raft_kv_etcd_api::etcdserverpb::RangeResponse;
 use raft_kv_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
+use raft_kv_protocol::api::{Item, KeyChange};
+use raft_kv_protocol::bytes::Bytes;
 
 // The numbers of `WatchResponse.events`, `Event.kv`, `Event.prev_kv`, and the key and the value.
 const EVENTS: u32 = 11;
@@ -114,8 +114,8 @@ pub(super) fn encode_range(response: &RangeResponse, items: Vec<Item>, is_stream
 mod tests {
     use super::super::framing::PREFIX_BYTES;
     use super::*;
-    use raft_kv_core::id::{LeaseId, Revision};
     use raft_kv_etcd_api::etcdserverpb::WatchResponse;
+    use raft_kv_protocol::id::{LeaseId, Revision};
 
     fn item(value_bytes: Option<usize>) -> Item {
         let (key, value) = ("key".into(), value_bytes.map(|bytes| vec![7; bytes].into()));

@@ -5,12 +5,12 @@ use super::framing::EncodedBody;
 use super::items::encode_range;
 use super::{convert, errors};
 use futures_util::stream;
-use raft_kv_core::api::{LeaseInfo, Op, OpResult, RangeResult, Read, Txn, TxnResult, Write};
-use raft_kv_core::client::Pages;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Term;
 use raft_kv_etcd_api::etcdserverpb::kv_server::Kv;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, request_op};
+use raft_kv_protocol::api::{LeaseInfo, Op, OpResult, RangeResult, Read, Txn, TxnResult, Write};
+use raft_kv_protocol::client::Pages;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Term;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 

@@ -10,8 +10,8 @@ use super::gateway::{grpc_path, methods};
 use hashbrown::HashMap;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{Kind, MessageDescriptor};
-use raft_kv_core::error::Error;
 use raft_kv_net::websocket::invalid;
+use raft_kv_protocol::error::Error;
 use std::sync::LazyLock;
 
 /// How deeply protobuf messages may nest before prost rejects them.

@@ -1,4 +1,4 @@
-//! Drives the [recipes](raft_kv_core::client::lock) behind the Lock and Election services.
+//! Drives the [recipes](raft_kv_protocol::client::lock) behind the Lock and Election services.
 //!
 //! The server drops the future of a call whose client has gone, which stops its recipe. For
 //! HTTP/1.1 that can take seconds, so each step also checks the connection.
@@ -7,13 +7,13 @@ use super::backend::Backend;
 use super::{convert, errors};
 use crate::budget::Charge;
 use crate::inbox::WatchStream;
-use raft_kv_core::api::{KeyChange, Watch, WatchEvent, WatchRequest};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::Backoff;
-use raft_kv_core::client::lock::{Acquire, Held, Recipe, Release, Step};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_net::password::random_bytes;
+use raft_kv_protocol::api::{KeyChange, Watch, WatchEvent, WatchRequest};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::Backoff;
+use raft_kv_protocol::client::lock::{Acquire, Held, Recipe, Release, Step};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{LeaseId, Revision};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -9,16 +9,16 @@ use axum::body::Body;
 use hyper::header::{self, HeaderName};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
-use raft_kv_core::api::{
+use raft_kv_net::websocket::invalid;
+use raft_kv_protocol::api::{
     Compare, Condition, Delete, Item, KeyRange, LeaseInfo, Op, Put, Range, RangeResult, Read,
     Relation, Txn, TxnResult, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::request::{Consistency, Request, Response};
-use raft_kv_core::text;
-use raft_kv_net::websocket::invalid;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{LeaseId, Revision};
+use raft_kv_protocol::request::{Consistency, Request, Response};
+use raft_kv_protocol::text;
 use serde::Serialize;
 
 /// The store, as one caller may use it.

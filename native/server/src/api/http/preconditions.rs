@@ -2,9 +2,9 @@
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
 use raft_kv_net::websocket::invalid;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
 
 /// The `ETag` of a key that was last modified at `revision`.
 pub(super) fn entity_tag(revision: Revision) -> HeaderValue {

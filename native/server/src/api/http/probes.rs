@@ -4,10 +4,10 @@ use super::response::{HttpResponse, content, error_response, json};
 use crate::api::Api;
 use axum::extract::State;
 use hyper::{StatusCode, Uri};
-use raft_kv_core::api::{Caller, Read, Txn};
-use raft_kv_core::error::AlarmKind;
-use raft_kv_core::raft::NotReady;
-use raft_kv_core::request::{Consistency, Request, Status};
+use raft_kv_consensus::NotReady;
+use raft_kv_protocol::api::{Caller, Read, Txn};
+use raft_kv_protocol::error::AlarmKind;
+use raft_kv_protocol::request::{Consistency, Request, Status};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
     respond(&api, result.clone(), json!({ "live": result.is_ok() }))
 }
 
-/// `/readyz`: whether the node is [ready](raft_kv_core::raft::NotReady), and can serve a
+/// `/readyz`: whether the node is [ready](raft_kv_consensus::NotReady), and can serve a
 /// linearizable read. The read comes first, so that the status reflects all that was committed
 /// before the probe.
 ///

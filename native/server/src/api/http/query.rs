@@ -1,12 +1,12 @@
 //! Query parameters and percent-decoding.
 
 use hyper::Uri;
-use raft_kv_core::api::Condition;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::request::Consistency;
 use raft_kv_net::websocket::invalid;
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{LeaseId, Revision};
+use raft_kv_protocol::request::Consistency;
 
 /// The query parameters of a request. Each accessor consumes its parameter, and [`Query::finish`]
 /// rejects the rest, so that a misspelled condition is never ignored.

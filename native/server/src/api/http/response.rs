@@ -4,9 +4,9 @@ use crate::api::MESSAGE_CHARS_MAX;
 use axum::body::Body;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::request::Reply;
 use raft_kv_net::websocket::invalid;
+use raft_kv_protocol::error::{AuthError, Error};
+use raft_kv_protocol::request::Reply;
 
 /// A response with any body.
 pub(crate) type HttpResponse = hyper::Response<Body>;

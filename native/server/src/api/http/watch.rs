@@ -14,15 +14,15 @@ use crate::inbox::{CallContext, WatchStream};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use hyper::http::request::Parts;
-use raft_kv_core::api::{
+use raft_kv_net::websocket::invalid;
+use raft_kv_protocol::api::{
     KeyRange, Range, Read, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::Revision;
-use raft_kv_core::replica::Availability;
-use raft_kv_core::request::{Consistency, Request};
-use raft_kv_net::websocket::invalid;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::request::{Consistency, Request};
+use raft_kv_replica::Availability;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -210,7 +210,7 @@ impl Encoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::api::{Item, KeyChange};
+    use raft_kv_protocol::api::{Item, KeyChange};
     use std::sync::Arc;
 
     fn changes(revisions: &[u64], partial: bool) -> WatchEvent {

@@ -11,7 +11,7 @@ use crate::net::limits::InUse;
 use axum::body::{Body, Bytes};
 use futures_util::task::AtomicWaker;
 use hyper::body::{Body as _, Frame, SizeHint};
-use raft_kv_core::fair::Purpose;
+use raft_kv_store::fair::Purpose;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
@@ -172,7 +172,7 @@ mod tests {
     use crate::inbox::Format;
     use futures_util::FutureExt as _;
     use http_body_util::BodyExt as _;
-    use raft_kv_core::api::Caller;
+    use raft_kv_protocol::api::Caller;
 
     #[test]
     fn few_chunks_wait_and_only_a_written_one_is_progress() {

@@ -7,8 +7,8 @@ use crate::transport::PEER_PATH;
 use hashbrown::HashMap;
 use hyper::{Method, Request};
 use raft_kv_client::CLIENT_PATH;
-use raft_kv_core::fair::Purpose;
 use raft_kv_net::page::Page;
+use raft_kv_store::fair::Purpose;
 
 /// Who may make a request while authentication is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,9 +13,9 @@ use futures_util::{FutureExt as _, stream};
 use http_body_util::BodyExt as _;
 use hyper::Uri;
 use hyper::body::Body as _;
-use raft_kv_core::error::Error;
-use raft_kv_core::fair::Purpose;
 use raft_kv_net::websocket::invalid;
+use raft_kv_protocol::error::Error;
+use raft_kv_store::fair::Purpose;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -276,7 +276,7 @@ mod tests {
     use crate::budget::{OVERLOADED, Tenant};
     use crate::inbox::Format;
     use futures_util::StreamExt as _;
-    use raft_kv_core::api::Caller;
+    use raft_kv_protocol::api::Caller;
 
     fn upload(bytes: &[u8], chunk: usize) -> Upload {
         let chunks: Vec<_> = bytes.chunks(chunk).map(Bytes::copy_from_slice).collect();

@@ -3,10 +3,10 @@
 use crate::budget::Account;
 use crate::budget::meter::SMALL_BYTES_MAX;
 use futures_util::SinkExt as _;
-use raft_kv_core::error::Error;
-use raft_kv_core::request::Response;
-use raft_kv_core::wire::{self, Frame, client_frame_bytes_max};
 use raft_kv_net::websocket::{self, ConnectionError, Socket, invalid, with_send_timeout};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::request::Response;
+use raft_kv_protocol::wire::{self, Frame, client_frame_bytes_max};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::yield_now;

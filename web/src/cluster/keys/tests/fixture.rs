@@ -9,18 +9,18 @@ use crate::cluster::model::format::Clock;
 use crate::render::vnode::VNode;
 use crate::simulation::recipe::Recipe;
 use crate::simulation::run::Run;
-use raft_kv_core::api::{
+use raft_kv_protocol::api::{
     Caller, Command, Delete, KeyChange, KeyRange, Op, Outcome, Put, Read, TxnResult, WatchEvent,
     WatchId, WatchRequest, WatchResponse, Write,
 };
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::Limits;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Incarnation, Index, LeaseId};
-use raft_kv_core::request::{Consistency, Reply, Request, Response, Status};
-use raft_kv_core::store::{Store, WorkBudget};
-use raft_kv_core::time::{ClusterTime, UnixTime};
-use raft_kv_core::wire::Frame;
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Incarnation, Index, LeaseId};
+use raft_kv_protocol::request::{Consistency, Reply, Request, Response, Status};
+use raft_kv_protocol::time::{ClusterTime, UnixTime};
+use raft_kv_protocol::wire::Frame;
+use raft_kv_store::{Store, WorkBudget};
 use std::sync::Arc;
 
 pub(super) struct Fixture {

@@ -3,11 +3,10 @@
 use super::fixture::Fixture;
 use super::rows;
 use crate::cluster::keys::model::Action;
-use raft_kv_core::api::{Moment, Write};
-use raft_kv_core::id::Incarnation;
-use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::time::UnixTime;
-use raft_kv_display::samples::{DEPLOYMENTS, SECRETS};
+use raft_kv_admin::samples::{DEPLOYMENTS, SECRETS};
+use raft_kv_protocol::api::{Moment, Write};
+use raft_kv_protocol::id::{Incarnation, LeaseId, Revision};
+use raft_kv_protocol::time::UnixTime;
 use std::time::Duration;
 
 /// `app/` has lost `a`, changed `b` and gained `d` since revision 5.

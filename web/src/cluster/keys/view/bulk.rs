@@ -8,13 +8,13 @@ use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::keys::plan::Plan;
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_kv_core::api::KeyRange;
-use raft_kv_core::error::Error;
-use raft_kv_core::health::capitalize;
-use raft_kv_core::order::Order as _;
-use raft_kv_core::plan::{self, Filter, Goal, Selection, Skip};
-use raft_kv_core::time::Instant;
-use raft_kv_display::escape;
+use raft_kv_admin::escape;
+use raft_kv_admin::health::capitalize;
+use raft_kv_admin::plan::{self, Filter, Goal, Selection, Skip};
+use raft_kv_protocol::api::KeyRange;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::time::Instant;
 
 pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialog {
     let (title, verb) = match &bulk.order {

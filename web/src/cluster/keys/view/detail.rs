@@ -8,10 +8,10 @@ use crate::cluster::keys::location::{Base, Location};
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_kv_core::api::{Item, KeyRange};
-use raft_kv_core::id::Revision;
-use raft_kv_display::escape;
-use raft_kv_display::value::{Format, Formatted};
+use raft_kv_admin::escape;
+use raft_kv_admin::value::{Format, Formatted};
+use raft_kv_protocol::api::{Item, KeyRange};
+use raft_kv_protocol::id::Revision;
 
 pub(super) fn render(detail: &Detail, model: &Model, buttons: &mut Buttons) -> VNode {
     let pane = VNode::of("section", "card scroll key-detail");

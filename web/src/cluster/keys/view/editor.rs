@@ -6,8 +6,8 @@ use crate::cluster::keys::detail::Detail;
 use crate::cluster::keys::editor::{Editor, Failure, Operation};
 use crate::cluster::keys::model::Action;
 use crate::render::vnode::VNode;
-use raft_kv_core::api::Item;
-use raft_kv_display::value::Value;
+use raft_kv_admin::value::Value;
+use raft_kv_protocol::api::Item;
 
 pub(super) fn render(editor: &Editor, detail: Option<&Detail>, buttons: &mut Buttons) -> Dialog {
     let (title, verb) = match editor.operation {

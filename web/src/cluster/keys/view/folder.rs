@@ -6,10 +6,10 @@ use crate::cluster::keys::location::{Base, Location};
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_kv_core::api::{KeyRange, PrefixUsage, Usage};
-use raft_kv_core::id::Revision;
-use raft_kv_core::order::Order as _;
-use raft_kv_display::escape;
+use raft_kv_admin::escape;
+use raft_kv_protocol::api::{KeyRange, PrefixUsage, Usage};
+use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::order::Order as _;
 use std::cmp::Reverse;
 
 /// How many of the largest parts, and how many changed keys, are listed.

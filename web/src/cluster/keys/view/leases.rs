@@ -5,7 +5,7 @@ use crate::cluster::keys::leases::{LOCKS_MAX, Lease, LeaseFilter, LeasePage, Loc
 use crate::cluster::keys::model::Action;
 use crate::cluster::keys::query::Query;
 use crate::render::vnode::VNode;
-use raft_kv_display::escape;
+use raft_kv_admin::escape;
 
 pub(super) fn render(filter: LeaseFilter, page: &Query<LeasePage>, buttons: &mut Buttons) -> VNode {
     let panes = VNode::of("div", "lease-panes");

@@ -9,11 +9,11 @@ use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::keys::search::{End, Search};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_kv_core::api::{Item, KeyRange};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::order::Order as _;
-use raft_kv_display::escape;
-use raft_kv_display::history::folder_length;
+use raft_kv_admin::escape;
+use raft_kv_admin::history::folder_length;
+use raft_kv_protocol::api::{Item, KeyRange};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::order::Order as _;
 
 /// A deeper path shows its first folders as one.
 const PATH_SEGMENTS_MAX: usize = 8;

@@ -6,11 +6,10 @@ use crate::cluster::keys::client::{PERMISSION_DENIED, describe};
 use crate::cluster::keys::location::Location;
 use crate::cluster::keys::model::{Action, Model};
 use crate::render::vnode::VNode;
-use raft_kv_core::api::KeyRange;
-use raft_kv_core::id::Revision;
-use raft_kv_display::escape;
-use raft_kv_display::history::Row;
-use raft_kv_display::history::undo_reach;
+use raft_kv_admin::escape;
+use raft_kv_admin::history::{Row, undo_reach};
+use raft_kv_protocol::api::KeyRange;
+use raft_kv_protocol::id::Revision;
 
 pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
     let (recent, location) = (&model.folder.recent, &model.location);

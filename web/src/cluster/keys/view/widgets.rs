@@ -5,15 +5,15 @@ use crate::cluster::keys::leases::LeaseFilter;
 use crate::cluster::keys::model::Action;
 use crate::cluster::model::format::{self, Clock};
 use crate::render::vnode::VNode;
-use raft_kv_core::api::{Author, PrefixUsage, Stamp, Usage};
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::plan::Step;
-use raft_kv_core::time::{Instant, UnixTime};
-use raft_kv_display::escape;
-use raft_kv_display::history::folder_length;
-use raft_kv_display::value::diff::{Mark, Rows};
+use raft_kv_admin::escape;
+use raft_kv_admin::history::folder_length;
+use raft_kv_admin::plan::Step;
+use raft_kv_admin::value::diff::{Mark, Rows};
+use raft_kv_protocol::api::{Author, PrefixUsage, Stamp, Usage};
+use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{LeaseId, Revision};
+use raft_kv_protocol::time::{Instant, UnixTime};
 
 pub(super) const TOO_MANY_CHANGES: &str = "Too much has changed for the page to compare. Choose a \
     smaller folder or a later moment, or use raft-cli diff, undo and revert.";

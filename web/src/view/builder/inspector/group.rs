@@ -4,8 +4,8 @@ use crate::simulation::run::Run;
 use crate::simulation::selection::Group;
 use crate::view::query;
 use crate::view::scene::inspector::{Fact, Inspector, Related};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Configuration;
+use raft_kv_consensus::Configuration;
+use raft_kv_protocol::id::NodeId;
 use std::collections::BTreeSet;
 
 pub(super) fn inspect(run: &Run, group: Group) -> Inspector {

@@ -7,8 +7,8 @@ use crate::view::builder::{message_fields, message_text};
 use crate::view::query;
 use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector};
 use crate::view::scene::{Degradation, MessageDetails};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::time::Instant;
+use raft_kv_protocol::id::NodeId;
+use raft_kv_protocol::time::Instant;
 use raft_kv_sim::{Command, Endpoint, Flight, Sim};
 
 /// The number of the sender's events that are shown with a message.

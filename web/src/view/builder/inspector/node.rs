@@ -8,13 +8,13 @@ use crate::view::builder::message_text;
 use crate::view::scene::Membership;
 use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector, Related};
 use crate::view::{election, query};
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::{self, Durable, Event, Mode, Progress, Raft};
-use raft_kv_core::replica::Replica;
-use raft_kv_core::store::Store;
-use raft_kv_core::time::{Instant, micros};
+use raft_kv_consensus::{self as raft, Durable, Event, Mode, Progress, Raft};
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_protocol::time::{Instant, micros};
+use raft_kv_replica::Replica;
 use raft_kv_sim::display::Abbreviated;
 use raft_kv_sim::{Endpoint, Node, Sim};
+use raft_kv_store::Store;
 use std::rc::Rc;
 
 // The maximum lengths of the inspector's lists.

@@ -7,8 +7,8 @@ use crate::simulation::selection::Group;
 use crate::view::query::{self, HUNG_SYNC};
 use crate::view::scene::menu::{Item, Menu};
 use crate::view::scene::{Membership, Node, Scene};
-use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::Goal;
+use raft_kv_consensus::Goal;
+use raft_kv_protocol::id::NodeId;
 use raft_kv_sim::Command;
 
 /// The rate of a fast clock, in millionths: fast enough to be obvious.

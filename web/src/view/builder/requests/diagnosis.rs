@@ -9,10 +9,10 @@ use crate::view::builder::message_fields::endpoint as name;
 use crate::view::log::Log;
 use crate::view::query;
 use crate::view::scene::{Node, Scene};
-use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::Raft;
-use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_consensus::Raft;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Index, NodeId};
+use raft_kv_replica::{Envelope, PeerBody};
 use raft_kv_sim::{Endpoint, Flight, Hop, Packet, PendingOperation};
 
 /// How many of the leader's last entries are searched for a pending write.

@@ -1,9 +1,9 @@
 use super::*;
 use crate::archive::name::TimelineId;
-use raft_kv_core::api::{Command, Lineage, Write};
-use raft_kv_core::id::{Incarnation, Term};
-use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::time::ClusterTime;
+use raft_kv_consensus::{Entry, Payload};
+use raft_kv_protocol::api::{Command, Lineage, Write};
+use raft_kv_protocol::id::{Incarnation, Term};
+use raft_kv_protocol::time::ClusterTime;
 
 const STEP: Duration = Duration::from_millis(500);
 

@@ -1,0 +1,122 @@
+//! The findings around a recovery: a second cluster, lost writes, unconfirmed nodes, and data that
+//! a restore or `init` would overlook.
+
+use super::state::ClusterState;
+use super::{Finding, Level, list_nodes};
+use raft_kv_protocol::announcement::{ForeignNode, Relation};
+use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::raft::NotReady;
+use raft_kv_protocol::request::Status;
+use std::collections::BTreeSet;
+
+/// The finding if a member has met a node of another cluster that competes for its addresses.
+pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
+    let members = state.members.iter();
+    // A member of the other cluster may have the same ID, and names this one's as foreign.
+    let incarnation = state.reference.configuration.cluster_incarnation;
+    let is_own =
+        |own: &Status| own.last_index.0 > 0 && own.configuration.cluster_incarnation == incarnation;
+    let with_data = members.filter(|member| member.status.is_some_and(is_own));
+    let diagnostics = with_data.filter_map(|member| member.diagnostics);
+    let mut rivals: Vec<&ForeignNode> = diagnostics.flat_map(|own| &own.foreign_nodes).collect();
+    let can_write = rivals.iter().any(|rival| rival.has_leader);
+    let level = if can_write { Level::Critical } else { Level::Fail };
+    // Of several clusters, the one that needs the operator's choice most is described.
+    let urgency = |rival: &&ForeignNode| {
+        (rival.relation == Relation::RivalReplacement, rival.has_leader, rival.last_write)
+    };
+    let rival = rivals.iter().copied().max_by_key(urgency)?;
+    rivals.retain(|other| other.cluster == rival.cluster);
+    let found = format!(
+        "{} runs on {}; it is at revision {}, and this one is at revision {}",
+        rival.relation.describe(),
+        name(&rivals)?,
+        rival.last_write.revision,
+        state.reference.store.revision
+    );
+    if rival.relation != Relation::RivalReplacement {
+        return Some(competing(level, found));
+    }
+    let advice = "neither stops by itself, so choose one: compare their last writes with raft-cli \
+                  history, keep the cluster whose writes you need, stop the nodes of the other, \
+                  and save its writes with raft-kv export; see \"Two clusters\" in \
+                  docs/operations.md";
+    Some(level.because("Two clusters", found, advice))
+}
+
+/// The finding if a node has committed writes that the majority lacks.
+pub(super) fn lost_writes(state: &ClusterState) -> Option<Finding> {
+    let witnesses = state.statuses().flat_map(|status| status.nodes_with_lost_writes());
+    let nodes = list_nodes(BTreeSet::from_iter(witnesses))?;
+    Some(Level::Critical.because(
+        "Alarm: writes were lost",
+        format!("the majority lacks acknowledged writes that are still on {nodes}"),
+        "keep that data directory, because it may have the only copy, and get the writes back as \
+         \"Lost writes\" in docs/operations.md describes",
+    ))
+}
+
+/// What to do if there is no leader, and that may be because of unconfirmed voters.
+pub(super) fn confirmation_advice(state: &ClusterState) -> Option<String> {
+    let unconfirmed = state.statuses().filter(|own| own.not_ready.contains(&NotReady::Unconfirmed));
+    let nodes = list_nodes(unconfirmed.map(|status| status.node))?;
+    Some(format!(
+        "the data on {nodes} may be an old copy, so an election needs all voters; start them, or, \
+         if one is gone for good or all are up already, see \"A node is unconfirmed\" in \
+         docs/operations.md"
+    ))
+}
+
+/// The finding that there are two clusters, with the evidence in `found`.
+pub(super) fn competing(level: Level, found: String) -> Finding {
+    let advice = "check the addresses, or stop the nodes of the cluster that you do not want, and \
+                  keep their data directories; see \"Two clusters\" in docs/operations.md";
+    level.because("Two clusters", found, advice)
+}
+
+/// The finding if no node that responds is a member of a cluster.
+pub(super) fn no_cluster(state: &ClusterState) -> Finding {
+    let found = "no node that responds is a member of a cluster";
+    if let Some(survivors) = name(&state.foreign_nodes) {
+        return Level::Critical.because(
+            "Other nodes have the data",
+            format!("{found}, but the data is still on {survivors}"),
+            "make sure that those nodes run, and that --cluster has their addresses; do not \
+             restore a backup or create a cluster, because the writes on those nodes would be lost",
+        );
+    }
+    let (source, flag) = state.archive.map_or(("BACKUP", ""), |url| (url, " --empty"));
+    let source = raft_kv_protocol::text::shell::word(source);
+    let advice = format!(
+        "if all nodes have lost their data, restore it with raft-cli restore {source} (without \
+         TLS, stop each node and run raft-kv restore {source} --replace); otherwise add the node \
+         to its cluster with raft-cli member add, or create a new, empty cluster with raft-cli \
+         init{flag} (without TLS, run raft-kv init{flag} for a majority of the initial members)"
+    );
+    match salvage_advice(state) {
+        Some(salvage) => {
+            let advice = format!("{salvage}; only then, {advice}");
+            Level::Critical.because("No cluster", found, &advice)
+        }
+        None => Level::Critical.because("No cluster", found, &advice),
+    }
+}
+
+/// What to do first if nodes have quarantined data, and no leader can resync them.
+pub(super) fn salvage_advice(state: &ClusterState) -> Option<String> {
+    let nodes = list_nodes(state.with_quarantined_data.iter().copied())?;
+    Some(format!(
+        "the corrupt-* files on {nodes} may be the last copy of the data, so keep them, stop the \
+         node, and rescue its writes with raft-kv export --salvage"
+    ))
+}
+
+/// `node 4 at db4:8001 and node 5 at db5:8001`. `None` if there are no nodes.
+fn name(foreign_nodes: &[&ForeignNode]) -> Option<String> {
+    let describe =
+        |seen: &&ForeignNode| format!("node {} at {}", seen.node, seen.address.escape_debug());
+    let mut names: Vec<String> = foreign_nodes.iter().map(describe).collect();
+    names.order();
+    names.dedup();
+    (!names.is_empty()).then(|| names.join(" and "))
+}

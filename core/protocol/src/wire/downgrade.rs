@@ -1,0 +1,76 @@
+//! Keeps a node's reports readable for the clients and peers of an older release.
+
+use crate::api::Item;
+use crate::error::Error;
+use crate::id::Revision;
+use crate::request::{Reply, Status};
+use crate::telemetry::node_history::NodeEvent;
+use crate::wire::Frame;
+use raft_kv_consensus::{Event, NotReady};
+
+impl Frame {
+    /// Removes from a node's frame what the protocol `version` of its connection cannot express.
+    /// The other side would fail to decode the whole frame.
+    pub fn downgrade(&mut self, version: u8) {
+        if version >= 9 {
+            return;
+        }
+        if let Some(status) = self.status_mut() {
+            status.undo = None;
+        }
+        // The other side would take a purged item for a delete.
+        if let Self::Response { response, .. } = self
+            && let Some(revision) = response.as_ref().ok().and_then(first_purged)
+        {
+            *response = Err(Error::LostChange { revision });
+        }
+        if version >= 8 {
+            return;
+        }
+        match self {
+            Self::Response { response: Ok(Reply::Status(status)), .. } => downgrade_status(status),
+            Self::StatusReport(report) => {
+                downgrade_status(&mut report.status);
+                report.events.retain(is_in_version_7);
+            }
+            Self::History(history) => history.events.retain(|record| match &record.event {
+                NodeEvent::Raft(event) => is_in_version_7(event),
+                _ => true,
+            }),
+            Self::Diagnostics(diagnostics) => diagnostics.foreign_nodes.clear(),
+            _ => {}
+        }
+    }
+}
+
+/// The revision of the first change in `reply` that has a purged item.
+fn first_purged(reply: &Reply) -> Option<Revision> {
+    let item = match reply {
+        Reply::History(page) => page.items.iter().find(|item| item.is_purged()),
+        Reply::Changes(page) => page.changes.iter().find_map(|change| {
+            change
+                .previous
+                .iter()
+                .chain([&change.item])
+                .any(Item::is_purged)
+                .then_some(&change.item)
+        }),
+        _ => None,
+    };
+    item.map(|item| item.mod_revision)
+}
+
+fn downgrade_status(status: &mut Status) {
+    status.alarms.retain(|alarm| alarm.stops_writes());
+    // An unconfirmed node also reports that it has no leader.
+    status.not_ready.retain(|reason| *reason != NotReady::Unconfirmed);
+    for reason in &mut status.not_ready {
+        if *reason == NotReady::LostWrites {
+            *reason = NotReady::Diverged;
+        }
+    }
+}
+
+fn is_in_version_7(event: &Event) -> bool {
+    !matches!(event, Event::Confirmed | Event::HoldsLostWrites { .. })
+}

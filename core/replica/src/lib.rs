@@ -1,0 +1,114 @@
+//! One node of raft-kv without I/O, and every decision that it makes.
+//!
+//! A [`Replica`] joins Raft to the store. It admits and answers requests, applies the log, and
+//! decides when to write a checkpoint. [`link`] has the protocol between peers, [`startup`] decides
+//! how a node starts, and [`fencing`] when it must stop for another cluster.
+//!
+//! To replicate a state machine of your own, use `raft-kv-consensus` instead. To run a node inside
+//! your program, use `raft-kv-server`.
+//!
+//! The crate is sans-I/O and deterministic: it has no files, sockets, clocks, threads or logging,
+//! and its only randomness is a seeded generator that is part of a node's state.
+//!
+//! # Example
+//!
+//! A cluster of one node elects itself and commits a write. This driver only pretends to have a
+//! disk and a clock.
+//!
+//! ```
+//! use raft_kv_replica::Config;
+//! use raft_kv_protocol::id::{Incarnation, NodeId, Ticket};
+//! use raft_kv_consensus::{Durable, Member};
+//! use raft_kv_replica::{Input, Replica};
+//! use raft_kv_protocol::request::Request;
+//! use raft_kv_protocol::api::Caller;
+//! use raft_kv_protocol::api::{Condition, Write};
+//! use raft_kv_protocol::time::Instant;
+//!
+//! let members = vec![Member::new(NodeId(1), "localhost:8001")];
+//! let config = Config::new(NodeId(1), Incarnation(1), members, 42);
+//! let mut now = Instant(0);
+//! let mut replica = Replica::restore(config, Durable::default(), now).unwrap();
+//!
+//! let request = Request::from(Write::set("city".into(), "Oslo".into(), Condition::Any));
+//! let (ticket, flow, caller) = (Ticket(1), Default::default(), Caller::Anonymous);
+//! replica.step(now, Input::Call { ticket, flow, caller, request });
+//! let response = loop {
+//!     let mut effects = replica.effects();
+//!     if let Some((_, response)) = effects.reply.pop() {
+//!         break response;
+//!     } else if let Some(write) = effects.write {
+//!         replica.step(now, Input::Persisted(write.seq));
+//!     } else {
+//!         now = replica.deadline();
+//!         replica.step(now, Input::Wake);
+//!     }
+//! };
+//! assert!(response.is_ok());
+//! ```
+//!
+//! # The driver contract
+//!
+//! A node is a [`Replica`](replica::Replica). A *driver* (the real node or the simulator) supplies
+//! its I/O and its time through these calls:
+//!
+//! ```text
+//! Replica::restore(config, durable, now) -> Result<Replica, _>
+//! replica.step(now, input)        // a message, a request, a completed write, or a timer
+//! replica.effects_within(now, accounts) -> Effects // what to write, send, reply and run
+//! replica.deadline() -> Instant   // the latest time to step Input::Wake
+//! ```
+//!
+//! 1. Step all available inputs, then take the effects once. This is what produces batching. A busy
+//!    driver first dispatches `urgent_effects`, so that its disk and its peers can work while it
+//!    applies committed entries.
+//! 2. Execute each `write` in order, and step `Input::Persisted(seq)` only once it is durable.
+//!    Reports are cumulative. A failed fsync must terminate the process, because a retry can
+//!    falsely report success.
+//! 3. Dispatch `send`, `reply` and `events` immediately, in any order and from any thread. Messages
+//!    may be lost, reordered and, unless `Config::no_duplicates` is set, duplicated. `dropped`
+//!    holds large values that are slow to free; a driver with threads should drop them in the
+//!    background.
+//! 4. Deliver messages that have already arrived before `Input::Wake`. A process resuming from a
+//!    pause must not campaign while the leader's heartbeat is waiting in its socket.
+//! 5. Read the log before [`restore`](replica::Replica::restore). Read the snapshot, at startup or
+//!    when the `load` effect names one, while the node participates in Raft. Until
+//!    `Input::SnapshotLoaded`, it serves only status requests and its own leadership transfer.
+//! 6. Verify who sends each client request, and pass that as its [`Caller`](api::Caller).
+//!    A client must never be able to choose it.
+//! 7. Deliver the `watch` responses of each stream in order, and acknowledge them. Run the `jobs`
+//!    on any thread. Give each request its [`Flow`](fair::Flow), and reserve its memory first.
+//! 8. Act on the node's [`availability`](replica::Replica::availability).
+//! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
+//! 10. For an [undo history](store::journal::undo), step `StorageInput::Undo` before anything else.
+//! 11. Run the [`fetches`](replica::Fetch) off the main loop. They read old entries and snapshots
+//!     for followers and archivers. Keep old segments of the log as
+//!     [`log_retention`](replica::Replica::log_retention) asks, and report where the log starts.
+//! 12. Execute the [`storage`](replica::storage::StorageTask) tasks, and
+//!     [report](replica::storage::StorageInput) each checkpoint and the space on the disk. Act on
+//!     [`needs_resync`](replica::Replica::needs_resync).
+//! 13. Step `Input::Recalled` at startup, and store each [`Effects::recall`](replica::Effects).
+//!     Without that, a node cannot tell that a majority has lost committed entries.
+//!
+//! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
+//! `send` into frames, and frames into inputs. It asks [`startup::decide`] how a node starts, and
+//! runs a [`Fence`](fencing::Fence) to learn when that decision changes.
+//!
+//! The core, not the driver, ensures that no message promises more than is on disk. A message is
+//! released only after its term and the vote cast in that term are durable, and an acknowledgement
+//! covers only durable entries. `docs/protocol.md` gives the argument.
+
+#![warn(missing_docs)]
+
+mod collector;
+pub mod fencing;
+pub mod link;
+mod replica;
+pub mod startup;
+
+pub use collector::Collector;
+pub use replica::{
+    Availability, ClockMessage, Config, Dropped, Effects, Envelope, Fetch, Fetched, Freshness,
+    Input, Job, JobKind, JobResult, Leadership, LogRead, LoginSetup, PeerBody, QuotaMessage,
+    Recall, Replica, SpeedMessage, StateCheckId, StateCheckMessage, Testimony, storage,
+};

@@ -1,0 +1,711 @@
+//! A complete node without I/O: Raft, the store and the pending client requests. This is the
+//! interface that drivers use; see the [driver contract](crate).
+//!
+//! A node serves reads itself and forwards writes to the leader. When the leader changes, pending
+//! requests fail immediately instead of timing out. Clients can then retry reads, and also writes
+//! with a session, which are idempotent. For clients that do not retry, the node does so itself.
+//!
+//! A replica consists of *parts*. Each owns its state, reads Raft and the store through a `&State`,
+//! and returns what it has decided. Only the *wiring*, the methods of [`Replica`], changes Raft,
+//! the store or the effects. [`Replica::effects_within`] shows in which order the parts run.
+
+// The wiring.
+mod apply;
+mod disk;
+mod duties;
+mod freshness;
+mod histories;
+mod memory;
+mod requests;
+mod responses;
+mod snapshots;
+mod status;
+
+// The parts.
+mod admission;
+mod authentication;
+mod availability;
+mod calls;
+mod clocks;
+mod config;
+mod excerpt;
+mod fetches;
+mod garbage;
+mod inquiries;
+mod jobs;
+mod log_reads;
+mod maintenance;
+mod message;
+mod pending;
+mod profile;
+mod queries;
+mod quota;
+mod renewals;
+mod speed_check;
+mod state;
+mod state_check;
+pub mod storage;
+mod ticks;
+mod version;
+mod witness;
+mod writes;
+
+#[cfg(test)]
+mod tests;
+
+pub use authentication::LoginSetup;
+pub use availability::Availability;
+pub use clocks::ClockMessage;
+pub use config::Config;
+pub use fetches::{Fetch, Fetched, LogRead};
+pub use freshness::Freshness;
+pub use histories::Recall;
+pub use jobs::{Job, JobKind, JobResult};
+pub use message::{Envelope, PeerBody};
+pub use quota::QuotaMessage;
+pub use speed_check::SpeedMessage;
+pub use state_check::{StateCheckId, StateCheckMessage};
+pub use witness::{Leadership, Testimony};
+
+use crate::replica::authentication::Authentication;
+use crate::replica::availability::AvailabilityTracker;
+use crate::replica::calls::{Attempt, Calls};
+use crate::replica::clocks::Clocks;
+use crate::replica::fetches::Spools;
+use crate::replica::garbage::Garbage;
+use crate::replica::inquiries::Inquiries;
+use crate::replica::jobs::Work;
+use crate::replica::log_reads::PageEnds;
+use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
+use crate::replica::pending::{Origin, Pending};
+use crate::replica::profile::Publisher;
+use crate::replica::queries::Queries;
+use crate::replica::quota::Quotas;
+use crate::replica::snapshots::Snapshots;
+use crate::replica::speed_check::SpeedCheck;
+use crate::replica::state::State;
+use crate::replica::state_check::StateChecks;
+use crate::replica::storage::{CloneHolder, Storage, StorageInput, StorageTask};
+use crate::replica::ticks::Ticks;
+use crate::replica::version::Versions;
+use crate::replica::witness::Witness;
+use crate::replica::writes::Writes;
+use raft_kv_consensus::{
+    self as raft, Compacted, Durable, Event, Hint, Output, Profile, Raft, RestoreError,
+    SnapshotMeta, SnapshotWrite, WriteBatch,
+};
+use raft_kv_log::wal::{DiskWrite, Snapshot};
+use raft_kv_protocol::api::{Caller, WatchRequest, WatchResponse, Write};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{Incarnation, NodeId, Ticket, WriteSeq};
+use raft_kv_protocol::request::{Request, Response};
+use raft_kv_protocol::time::{Instant, UnixTime};
+use raft_kv_store::fair::{Flow, Holder};
+use raft_kv_store::watch::Watchers;
+use raft_kv_store::{Accounts, Store, Unlimited};
+use rand_core::{Rng as _, SeedableRng as _};
+use rand_pcg::Pcg32;
+
+/// An input to [`Replica::step`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Input {
+    /// A message from another node.
+    Peer(Envelope),
+    /// The link to this peer has ended, and its host refuses connections. A false report can
+    /// cause an election, but nothing worse.
+    PeerGone(NodeId),
+    /// There is a new link to this peer, so earlier messages to and from it may have been lost. The
+    /// node repeats at once what it would otherwise repeat after a few heartbeats.
+    PeerLinked(NodeId),
+    /// A large message to or from this incarnation of a peer is moving slowly. The peer counts as
+    /// alive, although its heartbeats or replies may be late.
+    PeerBusy(NodeId, Incarnation),
+    /// The large [`PeerBody::Forward`] with this ticket is moving. Its request does not time out
+    /// meanwhile, because another attempt would start the transfer over.
+    Forwarding(Ticket),
+    /// This peer would be a much faster leader; see [`Hint::Outpaced`].
+    Outpaced(NodeId),
+    /// One attempt of a client that retries by itself. The response appears in [`Effects::reply`]
+    /// with the same ticket.
+    Client {
+        /// The driver's ID for the request. Must not be reused.
+        ticket: Ticket,
+        /// Whose share of the node it takes.
+        flow: Flow,
+        /// Who sent the request, as verified by the driver.
+        caller: Caller,
+        /// The request.
+        request: Request,
+    },
+    /// Like [`Input::Client`], for a client that does not retry. The node retries a read or a write
+    /// for up to [`Timing::call_timeout`](raft_kv_protocol::config::Timing::call_timeout), and the
+    /// write takes effect at most once.
+    Call {
+        /// The driver's ID for the request. Must not be reused.
+        ticket: Ticket,
+        /// Whose share of the node it takes.
+        flow: Flow,
+        /// Who sent the request, as verified by the driver.
+        caller: Caller,
+        /// The request.
+        request: Request,
+    },
+    /// The client of a request has gone. The node stops working on it, though a write may still
+    /// take effect, and a response may still follow. If the driver uses
+    /// [links](crate::link#the-order-of-forwarded-writes), the write never takes effect after one
+    /// that is stepped later. The same holds for a write that has failed.
+    Release(Ticket),
+    /// Ends the [wait](raft_kv_store::fair::Demand::may_wait) for a reservation.
+    Room {
+        /// What has waited.
+        holder: Holder,
+        /// Whether the driver now holds the memory, for which the replica will ask again. If not,
+        /// the request or the watch fails with this error.
+        result: Result<(), Error>,
+    },
+    /// All writes up to and including this one are durable.
+    Persisted(WriteSeq),
+    /// The [deadline](Replica::deadline) has passed. Early or spurious wakeups are harmless.
+    Wake,
+    /// The disk has become too full for more commands (`true`), or has free space again (`false`).
+    /// The driver must reserve space for the writes already in flight, and for small writes without
+    /// commands (term, vote, configuration).
+    DiskFull(bool),
+    /// Takes a snapshot now (§7), however short the log is. Ignored if the disk is full.
+    Snapshot,
+    /// A message on a watch stream. The responses appear in [`Effects::watch`]. The driver must
+    /// acknowledge them, and close the stream when its client is gone.
+    Watch {
+        /// The driver's ID for the stream. Must not be reused.
+        stream: Ticket,
+        /// Whose share of the node it takes.
+        flow: Flow,
+        /// Who sent the message, as verified by the driver.
+        caller: Caller,
+        /// The message.
+        request: WatchRequest,
+    },
+    /// A job from [`Effects::jobs`] has finished.
+    JobDone(JobResult),
+    /// The contents of the snapshot that the node was restored with, or of the one that
+    /// [`Effects::load`] has named. Until then the node can vote, store entries and lead, but
+    /// applies nothing. The snapshot is discarded if a leader has installed a newer one meanwhile.
+    SnapshotLoaded(Box<Snapshot>),
+    /// The result of one of [`Effects::fetches`], or news of the log on disk.
+    Fetched(Fetched),
+    /// A reading of this node's wall clock. A leader records the time on which the voters' clocks
+    /// agree in its commands. It may jump in either direction, and affects nothing else.
+    WallClock(UnixTime),
+    /// The capacity of this incarnation of a node, in bytes. The driver reports the node's own at
+    /// startup, and a peer's whenever it connects. Without any report, the store has no capacity.
+    Capacity(NodeId, Incarnation, u64),
+    /// The quota in bytes that this node was given, if any. The smallest among the voters applies.
+    Quota(Option<u64>),
+    /// The highest cluster version that a node supports, reported like its capacity. Without any
+    /// report, the cluster keeps its version.
+    SupportedVersion(NodeId, u32),
+    /// This node's name and client URLs, which it then has published in the configuration.
+    Profile(Profile),
+    /// What this node needs to turn authentication on. The driver reports it before a client's
+    /// request whenever the replica [needs a key](Replica::needs_token_key).
+    Login(LoginSetup),
+    /// A report about the disk, or the result of a task from [`Effects::storage`].
+    Storage(StorageInput),
+    /// The last [`Effects::recall`] that this incarnation has stored, or else the default. The
+    /// driver reports it at startup, on all nodes or on none.
+    Recalled(Box<Recall>),
+    /// An operator has confirmed this node; see [`Hint::Confirm`].
+    Confirm,
+}
+
+impl From<StorageInput> for Input {
+    fn from(input: StorageInput) -> Self {
+        Self::Storage(input)
+    }
+}
+
+/// Work for the driver. The fields can be handled independently of each other; see the [driver
+/// contract](crate).
+#[derive(Clone, Debug, Default, PartialEq)]
+#[must_use]
+pub struct Effects {
+    /// A write to make durable, in order, and then report with [`Input::Persisted`].
+    pub write: Option<DiskWrite>,
+    /// A leader's snapshot that is now on disk. The driver reads it, after it has freed what was
+    /// [dropped](Effects::dropped), and steps [`Input::SnapshotLoaded`].
+    pub load: Option<Box<SnapshotMeta>>,
+    /// Messages to send. They may be lost, reordered and, unless [`Config::no_duplicates`] is set,
+    /// duplicated.
+    pub send: Vec<Envelope>,
+    /// Responses to client requests.
+    pub reply: Vec<(Ticket, Response)>,
+    /// Responses on watch streams. Those of one stream must be delivered in order.
+    pub watch: Vec<(Ticket, WatchResponse)>,
+    /// Long computations. The driver runs each, on any thread and in any order, and reports its
+    /// result with [`Input::JobDone`].
+    pub jobs: Vec<Job>,
+    /// The [tickets](Job::ticket) of earlier jobs whose results nobody needs any more. The driver
+    /// should [cancel](Job::run_until) those.
+    pub cancelled: Vec<Ticket>,
+    /// Work on the checkpoints and the segments. The driver executes it before `write`.
+    pub storage: Vec<StorageTask>,
+    /// Work on the disk for followers and archivers that lag behind.
+    pub fetches: Vec<Fetch>,
+    /// What to store for [`Input::Recalled`]. Nothing waits for that, and a crash may lose it.
+    pub recall: Option<Box<Recall>>,
+    /// Events for logs, traces and visualization.
+    pub events: Vec<Event>,
+    /// Large values to free. That can be slow, so a driver with threads does it in the background.
+    pub dropped: Vec<Dropped>,
+}
+
+/// A large value that the node no longer needs.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Dropped {
+    /// Entries removed by log compaction.
+    Entries(Compacted),
+    /// The state of a released snapshot, or a state replaced by the leader's snapshot.
+    Store(Box<Store>),
+}
+
+/// One node of the cluster: Raft and the state machine that it replicates.
+#[derive(Clone, Debug)]
+pub struct Replica {
+    state: State,
+    clocks: Clocks,
+    /// The work of applying and responding since `effects` last began.
+    work: Work,
+    calls: Calls,
+    queries: Queries,
+    writes: Writes,
+    inquiries: Inquiries,
+    tracker: AvailabilityTracker,
+    speed_check: SpeedCheck,
+    watchers: Watchers,
+    maintenance: Maintenance,
+    versions: Versions,
+    state_checks: StateChecks,
+    /// Set once the driver has [recalled](Input::Recalled) the history.
+    witness: Option<Witness>,
+    quotas: Quotas,
+    publisher: Publisher,
+    garbage: Garbage,
+    storage: Storage,
+    authentication: Authentication,
+    ticks: Ticks,
+    snapshots: Snapshots,
+    spools: Spools,
+    page_ends: PageEnds,
+    pending: Pending,
+    effects: Effects,
+}
+
+impl Replica {
+    /// Restores a node from its durable state. It starts as a follower (§5.2). If `durable` names a
+    /// snapshot, the driver must also step [`Input::SnapshotLoaded`].
+    ///
+    /// # Errors
+    ///
+    /// As for [`Raft::restore`].
+    pub fn restore(config: Config, durable: Durable, now: Instant) -> Result<Self, RestoreError> {
+        let applied = durable.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
+        let mut rng = Pcg32::seed_from_u64(!config.seed);
+        let mut raft = Raft::restore(config.for_raft(), durable, now)?;
+        // The first output only delivers entries, or requests the load that the driver has begun.
+        let delivered = raft.output().map_or(applied.index, |output| output.committed.last());
+        let mut store = Store::default();
+        let restored_commit = raft.commit_index();
+        store.values_mut().set_limits(config.limits.values);
+        Ok(Self {
+            ticks: Ticks::new(raft.log().last()),
+            state: State {
+                config,
+                now,
+                raft,
+                store,
+                delivered,
+                applied,
+                command_applied_at: now,
+                applying: None,
+                acknowledged: Default::default(),
+                restored_commit,
+            },
+            clocks: Clocks::default(),
+            work: Work::default(),
+            queries: Queries::default(),
+            writes: Writes::default(),
+            inquiries: Inquiries::default(),
+            tracker: AvailabilityTracker::new(now),
+            speed_check: SpeedCheck::default(),
+            watchers: Watchers::default(),
+            maintenance: Maintenance::default(),
+            versions: Versions::default(),
+            state_checks: StateChecks::default(),
+            witness: None,
+            quotas: Quotas::default(),
+            publisher: Publisher::default(),
+            garbage: Garbage::default(),
+            storage: Storage::default(),
+            authentication: Authentication::default(),
+            snapshots: Snapshots::default(),
+            spools: Spools::default(),
+            page_ends: PageEnds::default(),
+            pending: Pending::new(Ticket(rng.next_u64() >> 1)),
+            calls: Calls::new(rng.next_u64()),
+            effects: Effects::default(),
+        })
+    }
+
+    /// Processes one input. The results appear in the next [`Replica::effects`].
+    ///
+    /// # Panics
+    ///
+    /// If a message shows that one of Raft's safety properties has been violated.
+    pub fn step(&mut self, now: Instant, input: Input) {
+        self.state.now = self.state.now.max(now);
+        match input {
+            Input::Peer(envelope) => self.on_envelope(envelope),
+            Input::PeerGone(node) => self.hint(Hint::PeerGone(node)),
+            Input::PeerLinked(node) => {
+                self.hint(Hint::PeerLinked(node));
+                self.testify_on_link(node);
+                self.storage.repairs.on_linked(node);
+                self.storage.backfill.on_linked(node);
+                self.clocks.on_linked(node);
+                // Their withdrawals may have been lost with the old link, or with the old process.
+                for origin in self.writes.take_forwards(node) {
+                    self.respond(origin, Err(admission::OVERLOADED));
+                }
+                if self.state.raft.leader() == Some(node)
+                    && let Some(inquiry) = self.inquiries.inquire(&self.state, &self.pending, true)
+                {
+                    self.send(node, inquiry);
+                }
+            }
+            Input::PeerBusy(node, incarnation) => self.hint(Hint::PeerBusy(node, incarnation)),
+            Input::Forwarding(ticket) => {
+                let until = self.state.now + self.state.config.timing.request_timeout;
+                if let Some(ticket) = self.pending.wait_for_transfer(ticket, until) {
+                    self.calls.wait_for_transfer(ticket, until);
+                }
+            }
+            Input::Outpaced(node) => self.hint(Hint::Outpaced(node)),
+            Input::Client { ticket, flow, caller, request } => {
+                self.accept(Attempt { ticket, flow, caller, request }, Calls::once);
+            }
+            Input::Call { ticket, flow, caller, request } => {
+                self.accept(Attempt { ticket, flow, caller, request }, Calls::start);
+            }
+            Input::Release(ticket) => self.release(ticket),
+            Input::Room { holder: Holder::Reply(ticket), result } => {
+                self.on_room_for_reply(ticket, result);
+            }
+            Input::Room { holder: Holder::Changes(stream), result } => {
+                self.watchers.on_room(stream, result, &self.state.store, &mut self.effects.watch);
+            }
+            Input::Persisted(seq) => self.state.raft.step(now, raft::Input::Persisted(seq)),
+            Input::Wake => self.state.raft.step(now, raft::Input::Wake),
+            Input::DiskFull(is_full) => {
+                self.storage.set_log_full(is_full);
+                self.update_fullness();
+            }
+            Input::Snapshot => self.storage.checkpoints.request(),
+            Input::Watch { stream, flow, caller, request } => {
+                self.on_watch_request(stream, flow, caller, request);
+            }
+            Input::JobDone(result) => self.on_job_done(result),
+            Input::SnapshotLoaded(snapshot) => self.load_snapshot(*snapshot),
+            Input::Fetched(fetched) => self.on_fetched(fetched),
+            Input::WallClock(time) => self.clocks.on_own_clock(&self.state, time),
+            Input::Capacity(node, incarnation, bytes) => {
+                self.quotas.record(&self.state, node, incarnation, bytes);
+            }
+            Input::Quota(bytes) => self.quotas.set_own_quota(bytes),
+            Input::SupportedVersion(node, version) => {
+                self.versions.record(&self.state, node, version);
+            }
+            Input::Profile(profile) => self.publisher.set(profile),
+            Input::Login(setup) => self.authentication.set(setup),
+            Input::Storage(input) => self.on_storage_input(input),
+            Input::Recalled(recall) => self.on_recalled(&recall),
+            Input::Confirm => self.hint(Hint::Confirm),
+        }
+    }
+
+    /// Takes the disk write and messages that are ready, without applying committed entries first.
+    /// The disk and the peers can then work in parallel with the apply step (thesis §10.2.1).
+    /// Follow it with [`Replica::effects`].
+    pub fn urgent_effects(&mut self) -> Effects {
+        self.take_output();
+        self.take_effects()
+    }
+
+    /// Like [`Replica::effects_within`] at the time of the last step, for a driver that has just
+    /// stepped the node and does not limit its clients' memory.
+    pub fn effects(&mut self) -> Effects {
+        self.effects_within(self.state.now, &mut Unlimited)
+    }
+
+    /// Applies committed entries, completes pending requests, and takes all accumulated effects.
+    /// Large replies and watch events are reserved in `accounts` first.
+    ///
+    /// The entries that this proposes are stamped with `now`. The last step may be long ago, and a
+    /// renewal stamped with its time would end the lease early.
+    ///
+    /// # Panics
+    ///
+    /// If a committed command cannot be decoded. Skipping it would make the replicas diverge.
+    pub fn effects_within(&mut self, now: Instant, accounts: &mut dyn Accounts) -> Effects {
+        self.state.now = self.state.now.max(now);
+        self.work = Work::default();
+        let is_loading = self.state.raft.inspect().is_loading();
+        let is_diverged = self.is_diverged();
+        let has_store = !is_loading && !is_diverged;
+
+        // 1. Apply. Every later step sees the newest store, and a leader that has just stepped down
+        //    still answers the writes that it has committed.
+        self.state.delivered = self.state.raft.take_committed().last();
+        self.limit_unapplied();
+        let mut stall = None;
+        if has_store {
+            self.hash_if_at_target();
+            stall = self.apply();
+            self.limit_unapplied();
+        }
+        self.storage.stalls.set_apply(&self.state, stall);
+        self.complete_changes();
+
+        // 2. End the attempts that are over, and then retry their calls. Both depend on the
+        //    availability. This frees room in the window for step 4.
+        self.check_speed(stall);
+        self.update_availability();
+        if is_diverged {
+            self.abandon_requests();
+        } else {
+            self.complete_forwards();
+        }
+        if !has_store {
+            self.abandon_writes();
+        }
+        self.expire_requests();
+        self.poll_calls();
+        self.effects.fetches.extend(self.spools.release(&self.state));
+        self.help_repairs();
+        self.serve_backfills();
+        self.compare_clocks();
+        if !has_store {
+            self.update_fullness();
+            self.report_limits();
+            self.start_watch_loads();
+            return self.urgent_effects();
+        }
+
+        // 3. Watches read the history before it is freed, and a snapshot holds only what is left.
+        self.serve_watches(accounts);
+        self.start_watch_loads();
+        self.collect_garbage();
+        self.shrink_cache();
+        self.poll_repairs();
+        self.storage.poll_purge(&self.state);
+        self.maybe_snapshot();
+        self.storage.poll_retry(&self.state);
+
+        // 4. Feed Raft. The node's own commands go first, so that no client delays the lease clock.
+        self.maintain();
+        self.serve_writes();
+        self.check_state(StateChecks::poll);
+        self.release_last_chunks();
+
+        // 5. Take Raft's output once, so that all proposals share one write and one message.
+        self.take_output();
+
+        // 6. Serve the reads that this output confirms. Nothing may be passed to Raft any more,
+        //    because it would wait for the next call.
+        self.serve_reads();
+        for count in self.pending.finish_counts(&self.state) {
+            self.complete_write(count.origin, count.applied, Write::Txn(count.txn));
+        }
+        self.serve_queries(accounts);
+        self.page_ends.release(|ticket| self.queries.contains(ticket));
+        self.release_snapshot();
+        self.take_effects()
+    }
+
+    fn take_effects(&mut self) -> Effects {
+        self.storage.take_tasks(&mut self.effects.storage);
+        self.queries.take_cancelled(&mut self.effects.cancelled);
+        std::mem::take(&mut self.effects)
+    }
+
+    /// The latest time at which the driver must step [`Input::Wake`].
+    pub fn deadline(&self) -> Instant {
+        let has_work = self.can_apply()
+            || self.watchers.has_work(&self.state.store)
+            || self.has_garbage()
+            || self.exceeds_cache()
+            || self.pending.has_confirmed_forward(self.state.applied.index)
+            || self.spools.has_work()
+            || self.queries.has_work();
+        if has_work && !self.state.raft.inspect().is_loading() && !self.is_diverged() {
+            return self.state.now;
+        }
+        if self.storage.has_ready_write() {
+            return self.state.now;
+        }
+        let inquiry = self.inquiries.deadline(&self.state, &self.pending);
+        let requests = self.pending.deadline().min(self.calls.deadline()).min(inquiry);
+        self.state.raft.deadline().min(requests).min(self.writes.deadline())
+    }
+
+    fn on_envelope(&mut self, envelope: Envelope) {
+        let Envelope { from, incarnation, to, body } = envelope;
+        // Raft must accept a leader that it does not know yet, and that needs the time. No other
+        // non-member has a say here.
+        let is_known = self.state.raft.configuration().members.contains_key(&from)
+            || self.state.raft.leader() == Some(from);
+        let may_be_leader =
+            matches!(body, PeerBody::Raft(_) | PeerBody::Testimony(_) | PeerBody::Clock(_));
+        if to != self.state.config.id || !(is_known || may_be_leader) {
+            return;
+        }
+        self.state_checks.on_heard(from, incarnation);
+        match body {
+            PeerBody::Raft(message) => {
+                if let Some(refusal) =
+                    self.quotas.refusal(&self.state, &self.storage, from, message.term)
+                {
+                    return self.send(from, PeerBody::Quota(refusal));
+                }
+                if self.has_common_history(from, &message) {
+                    self.tracker.on_message(self.state.now, &message);
+                    self.on_raft_message(raft::Envelope { from, incarnation, to, message });
+                }
+            }
+            PeerBody::Testimony(testimony) => self.on_testimony(from, &testimony),
+            PeerBody::Forward { ticket, term, .. } if term != self.state.raft.term() => {
+                let response = Err(Error::NotLeader { hint: self.state.raft.leader() });
+                self.send(from, PeerBody::Forwarded { ticket, response });
+            }
+            PeerBody::Forward { ticket, caller, request, flow, .. } => {
+                // The follower responds to its client once it has applied the write itself.
+                self.hint(Hint::AnnounceCommits(from, self.state.now + SUBSCRIPTION));
+                self.on_request(Origin::Peer { node: from, ticket, flow }, caller, *request);
+            }
+            PeerBody::Forwarded { ticket, response } => {
+                let no_duplicates = self.state.config.no_duplicates;
+                let reply = self.pending.on_forward_response(ticket, response, no_duplicates);
+                if let Some((ticket, response)) = reply {
+                    self.reply(ticket, response);
+                }
+            }
+            PeerBody::Withdraw { ticket } => self.writes.cancel_forward(from, ticket),
+            PeerBody::Inquire { tickets } => {
+                for ticket in inquiries::lost(from, tickets, &self.writes, &self.pending) {
+                    let response = Err(Error::OutcomeUnknown);
+                    self.send(from, PeerBody::Forwarded { ticket, response });
+                }
+            }
+            PeerBody::Subscribe => {
+                self.hint(Hint::AnnounceCommits(from, self.state.now + SUBSCRIPTION));
+            }
+            PeerBody::Profile(profile) => {
+                self.hint(Hint::Profile(from, incarnation, profile));
+            }
+            PeerBody::Repair(message) => self.on_repair_message(from, message),
+            PeerBody::Backfill(message) => {
+                let step = self.storage.backfill.on_message(from, message);
+                self.take_backfill_step(step);
+            }
+            PeerBody::Clock(message) => {
+                if let Some(answer) = self.clocks.on_message(&self.state, from, message) {
+                    self.send(from, PeerBody::Clock(answer));
+                }
+            }
+            PeerBody::Speed(message) => self.on_speed_message(from, message),
+            PeerBody::RequestTick => self.ticks.on_request(),
+            PeerBody::Quota(message) => self.quotas.on_message(&self.state, from, message),
+            PeerBody::StateCheck(message) => self.check_state(|checks, state, actions| {
+                checks.on_message(state, from, incarnation, message, actions);
+            }),
+        }
+    }
+
+    /// Converts Raft's output into effects.
+    fn take_output(&mut self) {
+        self.follow_history();
+        let new = self.state.raft.output().and_then(|output| self.on_output(output));
+        self.effects.write = self.storage.next_write(&self.state, new);
+        let is_held = self.storage.holds_writes();
+        self.storage.stalls.set_log(&self.state, is_held);
+    }
+
+    /// Adds all of `output` to the effects, except for its write, which it returns.
+    fn on_output(&mut self, output: Output) -> Option<DiskWrite> {
+        let Output {
+            messages,
+            write,
+            load,
+            committed,
+            reads,
+            chunks,
+            entries,
+            events,
+            compacted,
+            ..
+        } = output;
+        self.state.delivered = committed.last();
+        self.effects.fetches.extend(entries.into_iter().map(Fetch::from));
+        self.effects
+            .fetches
+            .extend(chunks.into_iter().filter_map(|chunk| self.spools.request(chunk)));
+        if load.is_some() {
+            self.effects.load = self.state.raft.snapshot().cloned().map(Box::new);
+        }
+        for envelope in messages {
+            self.send(envelope.to, PeerBody::Raft(envelope.message));
+        }
+        self.pending.confirm_reads(reads);
+        self.effects.events.extend(events);
+        self.effects.dropped.extend((!compacted.is_empty()).then_some(Dropped::Entries(compacted)));
+        write.map(|batch| self.disk_write(batch))
+    }
+
+    /// Completes Raft's write with the content of its snapshot, if it has one.
+    fn disk_write(&mut self, batch: WriteBatch) -> DiskWrite {
+        let WriteBatch { seq, hard_state, received, snapshot: kind, first, entries, commit } =
+            batch;
+        let mut snapshot = None;
+        let mut installed = None;
+        match (kind, &self.snapshots.latest) {
+            (Some(SnapshotWrite::Taken(_)), Some(latest)) if self.storage.begin_checkpoint() => {
+                snapshot = Some(Box::new(latest.clone()));
+            }
+            (Some(SnapshotWrite::Received(meta)), _) => installed = Some(Box::new(meta)),
+            _ => {}
+        }
+        DiskWrite { seq, hard_state, snapshot, received, installed, first, entries, commit }
+    }
+
+    /// Hands a job to the driver. Nothing else may, because its clone has to be registered.
+    fn start_job(&mut self, job: Job) {
+        if job.kind().holds_clone() {
+            self.storage.clones.register(CloneHolder::Job);
+        }
+        self.effects.jobs.push(job);
+    }
+
+    fn hint(&mut self, hint: Hint) {
+        self.state.raft.step(self.state.now, raft::Input::Hint(hint));
+    }
+
+    fn send_to_leader(&mut self, body: PeerBody) {
+        if let Some(leader) = self.state.remote_leader() {
+            self.send(leader, body);
+        }
+    }
+
+    fn send(&mut self, to: NodeId, body: PeerBody) {
+        let Config { id: from, incarnation, .. } = self.state.config;
+        self.effects.send.push(Envelope { from, incarnation, to, body });
+    }
+}

@@ -1,0 +1,83 @@
+//! A node's settings: identity, timeouts and limits.
+
+use raft_kv_consensus::{self as raft, Extensions, Member};
+use raft_kv_protocol::config::{Limits, Timing};
+use raft_kv_protocol::id::{Incarnation, NodeId};
+use std::time::Duration;
+
+/// One node's configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// This node's ID.
+    pub id: NodeId,
+    /// The incarnation of this node's data directory.
+    pub incarnation: Incarnation,
+    /// See [`raft::Config::initial_members`].
+    pub initial_members: Vec<Member>,
+    /// See [`raft::Config::bootstrap_delay`].
+    pub bootstrap_delay: Option<Duration>,
+    /// See [`raft::Config::is_restored`].
+    pub is_restored: bool,
+    /// See [`raft::Config::is_unconfirmed`].
+    pub is_unconfirmed: bool,
+    /// Whether the transport never duplicates a message, as is true of TCP connections. If it can,
+    /// the leader's rejection of a forwarded write proves nothing, because it may have accepted a
+    /// duplicate.
+    pub no_duplicates: bool,
+    /// Seeds the random election timeouts and the IDs of the sessions that this node opens for
+    /// forwarded writes. Must differ between nodes and between restarts.
+    pub seed: u64,
+    /// The additions to the paper's elections that are in use.
+    pub extensions: Extensions,
+    /// Timeouts and intervals.
+    pub timing: Timing,
+    /// Bounds on sizes and counts.
+    pub limits: Limits,
+}
+
+impl Config {
+    /// A configuration with the default timing and limits, for a transport without duplicates.
+    pub fn new(id: NodeId, incarnation: Incarnation, members: Vec<Member>, seed: u64) -> Self {
+        Self {
+            id,
+            incarnation,
+            initial_members: members,
+            bootstrap_delay: None,
+            is_restored: false,
+            is_unconfirmed: false,
+            no_duplicates: true,
+            seed,
+            extensions: Extensions::default(),
+            timing: Timing::default(),
+            limits: Limits::default(),
+        }
+    }
+
+    pub(crate) fn for_raft(&self) -> raft::Config {
+        let members = self.initial_members.clone();
+        let mut config = raft::Config::new(self.id, self.incarnation, members, self.seed);
+        config.bootstrap_delay = self.bootstrap_delay;
+        config.is_restored = self.is_restored;
+        config.is_unconfirmed = self.is_unconfirmed;
+        config.identical_snapshots = true;
+        config.keeps_sent_snapshots = true;
+        config.extensions = self.extensions;
+        config.timing = self.timing.for_raft();
+        let (own, limits) = (&self.limits, &mut config.limits);
+        limits.members_max = own.members_max;
+        limits.promotion_lag_max = own.promotion_lag_max;
+        limits.append_bytes_max = own.append_bytes_max;
+        limits.append_entries_max = own.append_entries_max;
+        limits.batch_entries_max = own.batch_entries_max;
+        limits.held_messages_max = own.held_messages_max;
+        limits.inflight_messages_max = own.inflight_messages_max;
+        limits.inflight_bytes_max = own.inflight_bytes_max;
+        limits.writes_max = own.writes_max;
+        limits.write_bytes_max = own.write_bytes_max;
+        limits.log_keep_entries = own.log_keep_entries;
+        limits.log_keep_bytes = own.log_keep_bytes;
+        limits.reads_max = own.requests_max;
+        limits.unwritten_bytes_max = own.write_window_bytes;
+        config
+    }
+}

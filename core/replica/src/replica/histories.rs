@@ -1,0 +1,110 @@
+//! Executes what the [witness](super::witness) decides, and keeps what a node recalls.
+
+use crate::replica::message::TESTIMONY_VERSION;
+use crate::replica::witness::{Admission, Leadership, Testimony, Verdict, Witness};
+use crate::replica::{PeerBody, Replica};
+use raft_kv_consensus::{Hint, Message};
+use raft_kv_protocol::id::NodeId;
+use rand_core::{Rng as _, SeedableRng as _};
+use rand_pcg::Pcg32;
+use serde::{Deserialize, Serialize};
+
+/// What an incarnation remembers across restarts, apart from its log and its store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recall {
+    /// The latest committed leaderships, oldest first.
+    pub leaderships: Vec<Leadership>,
+    /// The leader whose snapshot the store is from, until a third member has had the same state.
+    pub copied_from: Option<NodeId>,
+}
+
+impl Replica {
+    pub(super) fn on_recalled(&mut self, recall: &Recall) {
+        let nonce = Pcg32::seed_from_u64(self.state.config.seed.rotate_left(17)).next_u64();
+        self.witness = Some(Witness::new(nonce, &recall.leaderships));
+        self.state_checks.recall(recall.copied_from);
+    }
+
+    /// Notes new leaderships, and has them stored. This precedes Raft's output, so that a new
+    /// leader's testimony arrives before its entries.
+    pub(super) fn follow_history(&mut self) {
+        let Some(witness) = &mut self.witness else { return };
+        let has_become_leader = witness.poll(&self.state);
+        if witness.take_change() | self.state_checks.take_change() {
+            let leaderships = witness.leaderships();
+            let copied_from = self.state_checks.copied_from();
+            self.effects.recall = Some(Box::new(Recall { leaderships, copied_from }));
+        }
+        if has_become_leader {
+            for member in Vec::from_iter(self.state.raft.configuration().members.keys().copied()) {
+                self.testify(member, false);
+            }
+        }
+    }
+
+    pub(super) fn testify_on_link(&mut self, peer: NodeId) {
+        if let Some(witness) = &mut self.witness {
+            witness.on_linked(peer);
+            self.follow_history();
+            self.testify(peer, false);
+        }
+    }
+
+    /// Whether Raft may get this message. If that is not known yet, asks its sender.
+    pub(super) fn has_common_history(&mut self, from: NodeId, message: &Message) -> bool {
+        let witness = self.witness.as_ref();
+        let admission = witness.map(|witness| witness.admit(&self.state, from, message));
+        match admission {
+            None | Some(Admission::Accept) => true,
+            _ if !self.versions.is_shared(from, TESTIMONY_VERSION) => true,
+            Some(Admission::Drop) => false,
+            Some(Admission::Ask) => {
+                if !self.is_diverged() {
+                    self.testify(from, true);
+                }
+                false
+            }
+        }
+    }
+
+    pub(super) fn on_testimony(&mut self, from: NodeId, testimony: &Testimony) {
+        self.follow_history();
+        let Some(witness) = &mut self.witness else { return };
+        let verdict = witness.on_testimony(&self.state, from, testimony);
+        // Each new leader hears from a stopped witness, in case its predecessor raised no alarm.
+        if testimony.is_question
+            || ((verdict == Verdict::Stop || self.is_diverged()) && testimony.current.is_some())
+        {
+            // The sender can read it, even if the report of its version has been forgotten.
+            self.send_testimony(from, false);
+        }
+        if verdict == Verdict::Stop && !self.is_diverged() {
+            self.hint(Hint::LostWrites(from));
+        }
+    }
+
+    pub(super) fn raise_alarm(&mut self) {
+        let alarm = self.witness.as_mut().and_then(|witness| witness.next_alarm(&self.state));
+        if let Some((node, write)) = alarm
+            && self.propose_own(write).is_ok()
+            && let Some(witness) = &mut self.witness
+        {
+            witness.on_alarm_proposed(node);
+        }
+    }
+
+    fn testify(&mut self, to: NodeId, is_question: bool) {
+        if self.versions.is_shared(to, TESTIMONY_VERSION) {
+            self.send_testimony(to, is_question);
+        }
+    }
+
+    fn send_testimony(&mut self, to: NodeId, is_question: bool) {
+        if let Some(witness) = &self.witness
+            && to != self.state.config.id
+        {
+            let testimony = witness.testimony(&self.state, is_question);
+            self.send(to, PeerBody::Testimony(Box::new(testimony)));
+        }
+    }
+}

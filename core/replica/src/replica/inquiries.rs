@@ -1,0 +1,78 @@
+//! Follows up on the writes that a follower has forwarded to its leader.
+//!
+//! A forwarded write or its response can be lost. Sending it again after a timeout would multiply
+//! the load on a leader that is merely slow, so the follower *inquires* first. If the leader is not
+//! working on the write, the attempt ends as unknown, and its
+//! [call](raft_kv_protocol::client::Call) repeats it with the same session.
+
+use crate::replica::PeerBody;
+use crate::replica::message::INQUIRY_LEN_MAX;
+use crate::replica::pending::{Origin, Pending};
+use crate::replica::state::State;
+use crate::replica::writes::Writes;
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::time::Instant;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// After this many heartbeat intervals without a response, a follower inquires.
+const INQUIRY_HEARTBEATS: u32 = 3;
+
+/// Such an inquiry names at most this many writes, so that it suits a slow link.
+const INQUIRY_TICKETS_MAX: usize = 128;
+
+/// When a follower has last inquired.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Inquiries {
+    sent_at: Instant,
+}
+
+impl Inquiries {
+    /// When the next inquiry is due.
+    pub(super) fn deadline(&self, state: &State, pending: &Pending) -> Instant {
+        let Some((_, oldest)) = pending.forwards().next() else { return Instant::MAX };
+        oldest.sent_at.max(self.sent_at) + delay(state)
+    }
+
+    /// The inquiry after the writes whose response is late, or after all if the link to the
+    /// leader `is_new`.
+    pub(super) fn inquire(
+        &mut self,
+        state: &State,
+        pending: &Pending,
+        is_new: bool,
+    ) -> Option<PeerBody> {
+        self.sent_at = state.now;
+        let (sent_by, tickets_max) = if is_new {
+            (state.now, INQUIRY_LEN_MAX)
+        } else {
+            (state.now - delay(state), INQUIRY_TICKETS_MAX)
+        };
+        let late = pending.forwards().take_while(|(_, forward)| forward.sent_at <= sent_by);
+        let tickets = Vec::from_iter(late.take(tickets_max).map(|(ticket, _)| *ticket));
+        (!tickets.is_empty()).then_some(PeerBody::Inquire { tickets })
+    }
+}
+
+fn delay(state: &State) -> Duration {
+    state.config.timing.heartbeat_interval * INQUIRY_HEARTBEATS
+}
+
+/// Those of the `tickets` of node `from` that this node is not working on.
+pub(super) fn lost(
+    from: NodeId,
+    tickets: Vec<Ticket>,
+    writes: &Writes,
+    pending: &Pending,
+) -> BTreeSet<Ticket> {
+    let mut lost = BTreeSet::from_iter(tickets);
+    lost.retain(|ticket| !writes.contains_forward(from, *ticket));
+    for origin in pending.write_origins() {
+        if let Origin::Peer { node, ticket, .. } = origin
+            && node == from
+        {
+            lost.remove(&ticket);
+        }
+    }
+    lost
+}

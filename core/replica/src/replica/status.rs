@@ -1,0 +1,279 @@
+//! What a driver can read from a replica.
+
+use crate::replica::{Availability, Freshness, Replica};
+use raft_kv_consensus::{DiskHealth, NotReady, Progress, Raft, SnapshotMeta};
+use raft_kv_log::wal::{LogRetention, Snapshot};
+use raft_kv_protocol::announcement::Standing;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::Limit;
+use raft_kv_protocol::id::{Incarnation, Index, NodeId};
+use raft_kv_protocol::request::{
+    FollowerStatus, FullDisk, Resources, Status, StoreStatus, TxnLimits, Waits,
+};
+use raft_kv_store::Store;
+use raft_kv_store::capacity::write_bytes_max;
+use raft_kv_store::journal::undo::UndoSettings;
+use raft_kv_store::values::CorruptFile;
+use std::time::Duration;
+
+/// Read-only accessors.
+impl Replica {
+    /// What the node's announcements depend on.
+    pub fn standing(&self) -> Standing<'_> {
+        let raft = &self.state.raft;
+        let last_write = (!raft.inspect().is_loading()).then(|| self.state.store.last_write());
+        Standing {
+            configuration: raft.configuration(),
+            has_formed: raft.inspect().cluster_incarnation() != Incarnation::UNKNOWN,
+            has_data: raft.log().last_index() > Index(0),
+            has_leader: raft.leader().is_some(),
+            last_write: last_write.unwrap_or_default(),
+        }
+    }
+
+    /// How recent the state is from which the node answers.
+    pub fn freshness(&self) -> Freshness {
+        Freshness::of(&self.state, self.tracker.has_caught_up())
+    }
+
+    /// The node's current status, as shown by `raft-cli status`.
+    pub fn status(&self) -> Status {
+        let raft = &self.state.raft;
+        let follower = |(node, progress): (&NodeId, &Progress)| FollowerStatus {
+            node: *node,
+            match_index: progress.match_index,
+            last_contact_ms: progress
+                .heard_at
+                .map(|at| u64::try_from((self.state.now - at).as_millis()).unwrap_or(u64::MAX)),
+        };
+        Status {
+            node: raft.id(),
+            role: raft.role_name(),
+            term: raft.term(),
+            leader: raft.leader(),
+            last_index: raft.log().last_index(),
+            durable_index: raft.log().durable(),
+            commit_index: raft.commit_index(),
+            applied_index: if raft.inspect().is_loading() {
+                Index(0)
+            } else {
+                self.state.applied.index
+            },
+            snapshot_index: raft.snapshot_last().index,
+            keys: self.state.store.len() as u64,
+            store: self.store_status(),
+            disk: self.disk_health(),
+            full_disk: self.full_disk(),
+            undo: Some(self.storage.undo_status(&self.state)),
+            resources: Resources::default(),
+            configuration: raft.configuration().clone(),
+            followers: raft.inspect().followers().map(follower).collect(),
+            configuration_index: raft.inspect().configuration_index(),
+            not_ready: self.not_ready(),
+            state_check: self.state_checks.status(&self.state),
+            alarms: self.state.store.alarms().collect(),
+            backups: self.state.store.backups(),
+            first_cluster: self.state.store.lineage(raft.configuration()).first_cluster,
+            wall_time_lead_seconds: self.state.store.wall_time_lead().as_secs(),
+            waits: self.waits(),
+            txn_limits: TxnLimits {
+                operations_max: self.state.config.limits.txn_ops_max as u64,
+                bytes_max: write_bytes_max(self.state.store.smaller_limit())
+                    .min(self.state.config.limits.request_bytes_max)
+                    as u64,
+            },
+        }
+    }
+
+    /// The disk of this node that has no space left, if there is one.
+    pub fn full_disk(&self) -> Option<FullDisk> {
+        self.storage.full_disk(&self.state)
+    }
+
+    /// Raft knows only the writes of the log. A read that hangs makes the disk as useless.
+    fn disk_health(&self) -> DiskHealth {
+        match self.state.raft.inspect().disk_health() {
+            DiskHealth::Healthy if self.storage.has_hung_read(&self.state) => DiskHealth::Hung,
+            health => health,
+        }
+    }
+
+    fn not_ready(&self) -> Vec<NotReady> {
+        let mut reasons = self.state.raft.inspect().not_ready(self.state.applied.index);
+        if self.disk_health() == DiskHealth::Hung && !reasons.contains(&NotReady::DiskHung) {
+            reasons.push(NotReady::DiskHung);
+        }
+        if reasons.is_empty() && self.state.store.awaits_first_revision() {
+            reasons.push(NotReady::CatchingUp);
+        }
+        reasons.extend(self.speed_check.is_slow().then_some(NotReady::Slow));
+        reasons
+    }
+
+    /// The part of the status that describes the store.
+    pub fn store_status(&self) -> StoreStatus {
+        let (store, (history_evictions, reach)) = (&self.state.store, self.early_evictions());
+        let (oldest_revision, oldest_time) = store.oldest();
+        let capacity_bytes = store.disk_limit();
+        let nearest_limit = store.nearest_limit();
+        let mut status = StoreStatus {
+            revision: store.revision(),
+            compact_revision: store.compact_revision(),
+            bytes: store.footprint().retained_bytes(),
+            used_bytes: store.footprint().logical_bytes(),
+            quota_bytes: store.quota().into_iter().chain(capacity_bytes).min(),
+            capacity_bytes,
+            memory_limit_bytes: store.memory_limit(),
+            memory_used_bytes: store.footprint().used_of(Limit::Memory),
+            nearest_limit,
+            leases: store.lease_count() as u64,
+            watches: self.watchers.len() as u64,
+            cluster_version: self.state.cluster_version(),
+            history_evictions,
+            history_cut_to_seconds: reach.map(|reach| reach.as_secs()),
+            oldest_revision,
+            oldest_time,
+            undo_bytes: self.storage.undo.bytes(),
+            stored_bytes: self.storage.stored_bytes(&self.state),
+            values: self.storage.value_status(&self.state),
+        };
+        if nearest_limit != Limit::Quota {
+            status.used_bytes = status
+                .scale_to_quota(store.footprint().used_of(nearest_limit), status.limit_bytes());
+        }
+        status
+    }
+
+    /// Whether the store is a complete, though possibly old, state of the cluster. It is not before
+    /// the node has applied its own admission, or while it replays its log after a restart.
+    pub fn has_complete_state(&self) -> bool {
+        self.state.has_complete_state()
+    }
+
+    /// How writes have waited at this node, and how it has stalled.
+    pub fn waits(&self) -> Waits {
+        self.storage.stalls.report(&self.state, self.writes.waits(&self.state))
+    }
+
+    /// This node's limits.
+    pub fn limits(&self) -> &Limits {
+        &self.state.config.limits
+    }
+
+    /// The store, with all entries up to [`Replica::applied_index`] applied. It has no keys while
+    /// the node [is loading](raft_kv_consensus::Inspection::is_loading).
+    pub fn store(&self) -> &Store {
+        &self.state.store
+    }
+
+    /// The applied state with the latest configuration. Takes constant time. Returns `None` while
+    /// the state is being loaded. A driver that keeps it calls [`Replica::clone_for_backup`]
+    /// instead.
+    pub fn clone_state(&self) -> Option<Snapshot> {
+        let time = self.state.applied_time();
+        let configuration = self.state.raft.configuration();
+        let meta =
+            SnapshotMeta { last: self.state.applied, time, configuration: configuration.clone() };
+        (!self.state.raft.inspect().is_loading())
+            .then(|| Snapshot { meta, store: self.state.store.clone() })
+    }
+
+    /// How this node keeps its undo history, unless that is turned off.
+    pub fn undo_settings(&self) -> Option<UndoSettings> {
+        self.storage.undo.settings()
+    }
+
+    /// Whether responses on watch streams are waiting for cold values. They were chosen, and
+    /// checked against the permissions, in an earlier state.
+    pub fn holds_watch_responses(&self) -> bool {
+        self.watchers.is_loading()
+    }
+
+    /// The file of the latest value that could not be read, if there has been one.
+    pub fn last_corruption(&self) -> Option<CorruptFile> {
+        self.storage.last_corruption()
+    }
+
+    /// The corruption that keeps this node from applying entries, if no member has a copy of the
+    /// value, and a quorum does not need this node. The driver should then start it again without
+    /// data. A sole member reports it too. Its driver must stop, and keep the data for a rescue.
+    pub fn needs_resync(&self) -> Option<CorruptFile> {
+        self.storage.repairs.must_resync()
+    }
+
+    /// Which retired segments of the log the driver should keep for members and archivers.
+    pub fn log_retention(&self) -> LogRetention {
+        self.storage.log_retention(&self.state)
+    }
+
+    /// The Raft state.
+    pub fn raft(&self) -> &Raft {
+        &self.state.raft
+    }
+
+    /// The index of the last entry applied to the store.
+    pub fn applied_index(&self) -> Index {
+        self.state.applied.index
+    }
+
+    /// What the node can do for its clients, as of the last call to [`Replica::effects`].
+    pub fn availability(&self) -> Availability {
+        self.tracker.current()
+    }
+
+    /// Whether the node may still lack what the cluster did before its start, including new users.
+    /// It must not yet refuse anyone's credentials.
+    pub fn is_starting(&self) -> bool {
+        self.tracker.is_starting(&self.state)
+    }
+
+    /// If the leader refuses this node as too small, the limit that it cannot meet, and how many
+    /// bytes that needs. The driver should then stop the node.
+    pub fn refused_for_capacity(&self) -> Option<(Limit, u64)> {
+        self.quotas.refused()
+    }
+
+    /// Whether the node waits for a report on a checkpoint.
+    pub fn awaits_checkpoint(&self) -> bool {
+        self.storage.checkpoints.is_in_progress()
+    }
+
+    /// Whether a write of the log waits for the progress of a checkpoint, a transfer or a backup.
+    pub fn holds_writes(&self) -> bool {
+        self.storage.holds_writes()
+    }
+
+    /// Whether any write waits for a checkpoint, a transfer or a backup. The driver should then let
+    /// those use the disk without regard for the log's fsyncs.
+    pub fn has_waiting_writes(&self) -> bool {
+        self.holds_writes() || self.speed_check.awaits_checkpoint()
+    }
+
+    /// Whether the driver should step [`Input::Login`](super::Input::Login) with a new key.
+    pub fn needs_token_key(&self) -> bool {
+        self.authentication.needs_key()
+    }
+
+    /// The cluster version as of the last applied entry, or 0 if no leader has chosen one yet.
+    pub fn cluster_version(&self) -> u32 {
+        self.state.cluster_version()
+    }
+
+    /// Whether the cluster version is higher than this node supports. It then applies no more
+    /// entries, and the driver must stop it.
+    pub fn is_outdated(&self) -> bool {
+        self.versions.is_outdated(&self.state)
+    }
+
+    /// Whether this node has stopped, because its state differs from that of a quorum. It then only
+    /// reports its status. The driver must not restart it on the same data.
+    pub(crate) fn is_diverged(&self) -> bool {
+        self.state.raft.inspect().is_diverged()
+    }
+
+    /// How often the capacity has forced out history that the retention promises to keep. If it did
+    /// so in the last 10 minutes, also how far back the history then reached.
+    pub fn early_evictions(&self) -> (u64, Option<Duration>) {
+        self.garbage.early_evictions(&self.state)
+    }
+}

@@ -1,0 +1,223 @@
+//! Evaluates reads against the store.
+
+use crate::checksum::crc32;
+use crate::store::Store;
+use crate::store::budget::{ReadError, WorkBudget};
+use crate::store::journal::Reader;
+use crate::store::page::Page;
+use crate::store::version::{Position, Version, VersionData};
+use crate::values::{CorruptFile, ValueReader};
+use raft_kv_protocol::api::{
+    Item, KeyHistory, LeaseBatch, LeaseInfo, LeaseList, Range, RangeResult, Renewed, StoreHash,
+};
+use raft_kv_protocol::binary;
+use raft_kv_protocol::config::Limits;
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::{LeaseId, Revision};
+use std::time::Duration;
+
+impl Store {
+    /// Reads a range of keys.
+    pub fn read_range(
+        &self,
+        range: &Range,
+        budget: &mut WorkBudget,
+    ) -> Result<RangeResult, ReadError> {
+        range.revision.map_or(Ok(()), |revision| self.mvcc.check_readable(revision))?;
+        self.mvcc.range(range, self.mvcc.head(), &self.values, budget)
+    }
+
+    pub(crate) fn lease_list(
+        &self,
+        limits: &Limits,
+        budget: &mut WorkBudget,
+    ) -> Result<LeaseList, ReadError> {
+        Error::check_size(limits.reply_bytes_max, self.lease_count() * LeaseList::ID_BYTES)?;
+        budget.spend(self.lease_count())?;
+        let ids = self.leases.by_expiry().collect();
+        Ok(LeaseList { revision: self.revision(), ids })
+    }
+
+    /// The current item for `key`.
+    ///
+    /// # Panics
+    ///
+    /// If its value is in a corrupt file. Use [`Store::read`] for a store with files on a real
+    /// disk.
+    pub fn get(&self, key: &[u8]) -> Option<Item> {
+        let item = self.item_of(self.mvcc.get(key)?, &mut ValueReader::default());
+        Some(item.expect("the files are intact"))
+    }
+
+    /// Iterates over the current items in key order.
+    ///
+    /// # Panics
+    ///
+    /// As [`Store::get`] does.
+    pub fn items(&self) -> impl Iterator<Item = Item> {
+        self.try_items().map(|item| item.expect("the files are intact"))
+    }
+
+    /// Like [`Store::items`], with an error for each value that is in a corrupt file.
+    pub fn try_items(&self) -> impl Iterator<Item = Result<Item, CorruptFile>> {
+        let versions = self.mvcc.all_newest();
+        let mut reader = ValueReader::default();
+        versions
+            .filter(|newest| newest.is_live())
+            .map(move |newest| self.item_of(newest, &mut reader))
+    }
+
+    /// The item of `version`. Blocks if its value is cold.
+    pub(super) fn item_of(
+        &self,
+        version: Version<'_>,
+        reader: &mut ValueReader,
+    ) -> Result<Item, CorruptFile> {
+        let value = version.value.as_ref().map(|value| self.values.read(value, reader));
+        Ok(version.item_with(value.transpose()?))
+    }
+
+    /// Reads a page of the versions of a key.
+    pub fn history(
+        &self,
+        key: &[u8],
+        before: Option<Revision>,
+        limits: &Limits,
+        budget: &mut WorkBudget,
+    ) -> Result<KeyHistory, ReadError> {
+        self.read_versions(Reader::new(self, limits), key, before, limits, budget)
+    }
+
+    /// Like [`Store::history`], without the undo history.
+    pub(crate) fn uncompacted_history(
+        &self,
+        key: &[u8],
+        before: Option<Revision>,
+        limits: &Limits,
+        budget: &mut WorkBudget,
+    ) -> Result<KeyHistory, ReadError> {
+        let reader = Reader::without_files(self, self.compact_revision());
+        self.read_versions(reader, key, before, limits, budget)
+    }
+
+    fn read_versions(
+        &self,
+        mut undo: Reader<'_>,
+        key: &[u8],
+        before: Option<Revision>,
+        limits: &Limits,
+        budget: &mut WorkBudget,
+    ) -> Result<KeyHistory, ReadError> {
+        let oldest = undo.oldest.0;
+        let boundary = undo.boundary;
+        budget.spend_bytes(key.len())?;
+        let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
+        let mut stamps = Vec::new();
+        let mut add = |version: Version<'_>, budget: &mut WorkBudget| {
+            let fits = page.push(&self.values, version, version.erased_at().is_some(), budget);
+            stamps.resize(page.items.len(), version.stamp.clone());
+            fits
+        };
+        let mut next = self.mvcc.newest(key);
+        if let Some((newest, before)) = next.zip(before) {
+            let at = Position::start_of(before).max(Position::after(boundary));
+            next = self.mvcc.version_at(newest, at, budget)?;
+        }
+        let before = before.unwrap_or(Revision(u64::MAX));
+        let mut end = before.min(boundary.next());
+        let mut has_room = true;
+        let mut has_item = false;
+        while let Some(version) = next.filter(|_| has_room) {
+            budget.spend(1)?;
+            let revision = version.position.revision;
+            // Older versions may still be in memory, but that differs between nodes.
+            let is_oldest = revision <= boundary;
+            if revision < before && (version.is_live() || !is_oldest) {
+                (end, has_room) = (end.min(revision), add(version, budget)?);
+                has_item = true;
+            }
+            next = self.mvcc.previous(version).filter(|_| !is_oldest);
+        }
+        let pause = if has_room { undo.versions(key, (end, has_item), budget, add)? } else { None };
+        let next = page.items.last().filter(|_| page.is_cut).map(|last| last.mod_revision);
+        let next = next.or(pause);
+        let compact_revision = self.compact_revision();
+        Ok(KeyHistory { items: page.items, stamps, next, compact_revision, oldest })
+    }
+
+    /// The result of a batch that this store has applied. A session has no room for it, so it is
+    /// read from the leases: one that exists now has been renewed by the batch, or granted since.
+    pub fn renewed(&self, batch: &LeaseBatch) -> Renewed {
+        let ttl = |id: &LeaseId| self.leases.get(*id).map_or(0, |lease| lease.ttl);
+        Renewed { revision: self.revision(), remaining: batch.ids().iter().map(ttl).collect() }
+    }
+
+    pub(crate) fn lease_info(
+        &self,
+        id: LeaseId,
+        with_keys: bool,
+        idle: Duration,
+        budget: &mut WorkBudget,
+    ) -> Result<LeaseInfo, ReadError> {
+        let lease = self.leases.get(id).ok_or(Error::LeaseNotFound)?;
+        let mut keys = Vec::new();
+        for key in self.leases.keys(id).take_while(|_| with_keys) {
+            budget.spend(1)?;
+            keys.extend(budget.keeps(key.as_bytes().len()).then(|| key.to_bytes()));
+        }
+        Ok(LeaseInfo {
+            revision: self.revision(),
+            id,
+            ttl: lease.ttl,
+            remaining: self.leases.remaining(lease, idle),
+            keys,
+        })
+    }
+
+    /// Hashes the keys as of the [intact revision](Store::intact_revision), then the changes up to
+    /// `revision`.
+    pub(crate) fn checksum(
+        &self,
+        revision: Revision,
+        budget: &mut WorkBudget,
+    ) -> Result<StoreHash, ReadError> {
+        self.mvcc.check_readable(revision)?;
+        budget.spend(self.mvcc.history().len())?;
+        let compact_revision = self.intact_revision();
+        if revision < compact_revision {
+            return Err(Error::Compacted { compact_revision }.into());
+        }
+        let mut hash = 0;
+        let mut buffer = Vec::new();
+        let mut add = |version: Version<'_>, budget: &mut WorkBudget| {
+            let value = version.value.as_ref().map(|value| budget.read(&self.values, value));
+            let key = version.key;
+            let VersionData { position, create_revision, version, lease, .. } = version.data;
+            let fields = (key, value.transpose()?, position, create_revision, version, lease);
+            buffer.clear();
+            binary::append(&fields, &mut buffer);
+            hash = crc32(hash, &buffer);
+            Ok::<(), ReadError>(())
+        };
+        // Values can be large, so the work is proportional to their size.
+        budget.spend(self.footprint().data_bytes() >> 8)?;
+        let first = Position::after(compact_revision);
+        for newest in self.mvcc.all_newest() {
+            if let Some(version) =
+                self.mvcc.version_at(newest, first, budget)?.filter(|version| version.is_live())
+            {
+                add(version, budget)?;
+            }
+        }
+        let changes = self.mvcc.history().iter_from(first);
+        for change in changes.take_while(|change| change.position().revision <= revision) {
+            add(change.new, budget)?;
+        }
+        Ok(StoreHash {
+            revision: self.revision(),
+            hashed_revision: revision,
+            compact_revision,
+            hash,
+        })
+    }
+}

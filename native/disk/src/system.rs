@@ -1,0 +1,7 @@
+//! What the operating system says about the process and its disks. It is here because that takes
+//! reading files.
+
+pub mod gauge;
+pub mod limits;
+pub mod old_copies;
+pub mod process;
