@@ -14,7 +14,7 @@ use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId, Process, StartId, Term};
 use raft_kv_protocol::time::Instant;
 use raft_kv_replica::link::Links;
-use raft_kv_replica::{Input, Recall, Replica};
+use raft_kv_replica::{Input, LogUpkeep, Recall, Replica, Stop};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -65,6 +65,10 @@ pub struct Node {
     pub(crate) peer_processes: BTreeMap<NodeId, Process>,
     /// What its replica has asked to be kept for the next start.
     pub(crate) recall: Recall,
+    /// What the latest effects of its replica have asked for.
+    pub(crate) upkeep: Option<LogUpkeep>,
+    pub(crate) needs_token_key: bool,
+    pub(crate) stop: Option<Stop>,
     /// The disk has no free space for new commands.
     pub(crate) disk_is_full: bool,
     /// Its file systems, while their space is counted.
@@ -123,6 +127,9 @@ impl Node {
             stale_response_term: Term::default(),
             peer_processes: BTreeMap::new(),
             recall: Recall::default(),
+            upkeep: None,
+            needs_token_key: false,
+            stop: None,
             disk_is_full: false,
             volumes: None,
             disk_eighths_taken: None,
@@ -307,5 +314,13 @@ impl Node {
     pub(crate) fn replace_disk(&mut self, disk: Disk) {
         (self.disk, self.recall) = (disk, Recall::default());
         self.peer_processes.clear();
+    }
+}
+
+/// Lets `replica` finish the work that it does while its driver is idle. That takes no time.
+pub(crate) fn defragment(replica: &mut Replica) {
+    replica.step(Instant(0), Input::Idle);
+    while replica.is_defragmenting() {
+        replica.step(Instant(0), Input::Idle);
     }
 }

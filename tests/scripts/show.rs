@@ -11,7 +11,7 @@ use raft_kv_protocol::id::{EntryId, Incarnation, Index, Term};
 use raft_kv_protocol::request::{Applied, Consistency, Reply, Request, Response};
 use raft_kv_protocol::text::display;
 use raft_kv_protocol::time::Instant;
-use raft_kv_replica::{PeerBody, Replica};
+use raft_kv_replica::{PeerBody, Replica, Stop};
 
 /// Formats a node's role, term, leader and indexes on one line.
 pub(crate) fn status(replica: &Replica) -> String {
@@ -385,10 +385,12 @@ pub(crate) fn store(replica: &Replica) -> String {
 pub(crate) fn space(replica: &Replica) -> String {
     let store = replica.status().store;
     let quota = replica.store().quota().map(|it| format!(", quota {it}")).unwrap_or_default();
-    match (replica.refused_for_capacity(), store.capacity_bytes) {
-        (Some((_, capacity)), _) => format!("is too small for a capacity of {capacity}"),
-        (None, None) => "has no capacity".to_owned(),
-        (None, Some(capacity)) => format!(
+    match (replica.clone().effects().stop, store.capacity_bytes) {
+        (Some(Stop::TooSmall { needed_bytes: capacity, .. }), _) => {
+            format!("is too small for a capacity of {capacity}")
+        }
+        (_, None) => "has no capacity".to_owned(),
+        (_, Some(capacity)) => format!(
             "holds {} bytes, capacity {capacity}{quota}, {} evictions",
             replica.store().footprint().total_bytes(),
             store.history_evictions

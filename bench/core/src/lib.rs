@@ -3,8 +3,8 @@
 //! exactly the same work. `cargo xtask costs` compares their counts with the recorded ones.
 //!
 //! The workloads act as clients do: they send requests, and read a node's status. Only `node` and
-//! `disk` know the [driver contract](raft_kv_core#the-driver-contract), so a change to the storage
-//! should have to adapt only those two.
+//! `disk` know the [driver contract](raft_kv_replica#the-driver-contract), so a change to the
+//! storage should have to adapt only those two.
 
 mod cluster;
 mod disk;

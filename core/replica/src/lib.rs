@@ -78,17 +78,18 @@
 //!    A client must never be able to choose it.
 //! 7. Deliver the `watch` responses of each stream in order, and acknowledge them. Run the `jobs`
 //!    on any thread. Give each request its [`Flow`](fair::Flow), and reserve its memory first.
-//! 8. Act on the node's [`availability`](replica::Replica::availability).
+//! 8. Act on `stop`, `availability` and `needs_token_key`, and then step `Input::Idle`.
 //! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
 //! 10. For an [undo history](store::journal::undo), step `StorageInput::Undo` before anything else.
 //! 11. Run the [`fetches`](replica::Fetch) off the main loop. They read old entries and snapshots
-//!     for followers and archivers. Keep old segments of the log as
-//!     [`log_retention`](replica::Replica::log_retention) asks, and report where the log starts.
+//!     for followers and archivers. Keep old segments of the log as `upkeep` asks, and report
+//!     where the log starts.
 //! 12. Execute the [`storage`](replica::storage::StorageTask) tasks, and
-//!     [report](replica::storage::StorageInput) each checkpoint and the space on the disk. Act on
-//!     [`needs_resync`](replica::Replica::needs_resync).
+//!     [report](replica::storage::StorageInput) each checkpoint and the space on the disk.
 //! 13. Step `Input::Recalled` at startup, and store each [`Effects::recall`](replica::Effects).
 //!     Without that, a node cannot tell that a majority has lost committed entries.
+//!
+//! The other methods of a replica only report its state, for status pages, metrics and checks.
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
 //! `send` into frames, and frames into inputs. It asks [`startup::decide`] how a node starts, and
@@ -109,6 +110,7 @@ pub mod startup;
 pub use collector::Collector;
 pub use replica::{
     Availability, ClockMessage, Config, Dropped, Effects, Envelope, Fetch, Fetched, Freshness,
-    Input, Job, JobKind, JobResult, Leadership, LogRead, LoginSetup, PeerBody, QuotaMessage,
-    Recall, Replica, SpeedMessage, StateCheckId, StateCheckMessage, Testimony, storage,
+    Input, Job, JobKind, JobResult, Leadership, LogRead, LogUpkeep, LoginSetup, PeerBody,
+    QuotaMessage, Recall, Replica, SpeedMessage, StateCheckId, StateCheckMessage, Stop, Testimony,
+    storage,
 };

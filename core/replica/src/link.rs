@@ -55,9 +55,9 @@ pub use frame::PeerFrame;
 pub use packet::{Lane, PACKET_BYTES_MAX, Packet, Part, Prefix};
 
 use crate::link::packet::{MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES};
-use crate::replica::{Envelope, Input, PeerBody};
+use crate::replica::{Envelope, Input, PeerBody, Replica};
 use peer::Peer;
-use raft_kv_consensus::{Configuration, Raft};
+use raft_kv_consensus::Configuration;
 use raft_kv_protocol::config::Timing;
 use raft_kv_protocol::error::{ConfChangeError, Error};
 use raft_kv_protocol::id::{ClusterId, NodeId, Process, Term};
@@ -250,18 +250,15 @@ impl Links {
         }
     }
 
-    /// Sets the cluster version that a peer must support to get a new link.
-    pub fn set_cluster_version(&mut self, version: u32) {
-        self.local.cluster_version = version;
-    }
-
-    /// Queues the messages of the node whose consensus state is `raft`. Those for a peer without a
+    /// Queues the messages of `replica`. Those for a peer without a
     /// link, or with a build that cannot decode them, are dropped. Call it with all effects of the
     /// replica, even without messages.
     ///
     /// A change of term or leadership cancels the entries and writes that are still queued. Their
     /// recipient would ignore them, or would keep following a leader that has stepped down.
-    pub fn send(&mut self, now: Instant, raft: &Raft, envelopes: Vec<Envelope>) {
+    pub fn send(&mut self, now: Instant, replica: &Replica, envelopes: Vec<Envelope>) {
+        let raft = replica.raft();
+        self.local.cluster_version = replica.cluster_version();
         let role = (raft.term(), raft.leader() == Some(raft.id()));
         if std::mem::replace(&mut self.role, role) != role {
             self.peers.values_mut().for_each(Peer::cancel_data);

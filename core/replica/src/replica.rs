@@ -9,8 +9,13 @@
 //! and returns what it has decided. Only the *wiring*, the methods of [`Replica`], changes Raft,
 //! the store or the effects. [`Replica::effects_within`] shows in which order the parts run.
 
+// The interface.
+mod effects;
+mod input;
+
 // The wiring.
 mod apply;
+mod directives;
 mod disk;
 mod duties;
 mod freshness;
@@ -57,9 +62,11 @@ pub use authentication::LoginSetup;
 pub use availability::Availability;
 pub use clocks::ClockMessage;
 pub use config::Config;
+pub use effects::{Dropped, Effects, LogUpkeep, Stop};
 pub use fetches::{Fetch, Fetched, LogRead};
 pub use freshness::Freshness;
 pub use histories::Recall;
+pub use input::Input;
 pub use jobs::{Job, JobKind, JobResult};
 pub use message::{Envelope, PeerBody};
 pub use quota::QuotaMessage;
@@ -71,6 +78,7 @@ use crate::replica::authentication::Authentication;
 use crate::replica::availability::AvailabilityTracker;
 use crate::replica::calls::{Attempt, Calls};
 use crate::replica::clocks::Clocks;
+use crate::replica::directives::Directives;
 use crate::replica::fetches::Spools;
 use crate::replica::garbage::Garbage;
 use crate::replica::inquiries::Inquiries;
@@ -85,188 +93,24 @@ use crate::replica::snapshots::Snapshots;
 use crate::replica::speed_check::SpeedCheck;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
-use crate::replica::storage::{CloneHolder, Storage, StorageInput, StorageTask};
+use crate::replica::storage::{CloneHolder, Storage};
 use crate::replica::ticks::Ticks;
 use crate::replica::version::Versions;
 use crate::replica::witness::Witness;
 use crate::replica::writes::Writes;
 use raft_kv_consensus::{
-    self as raft, Compacted, Durable, Event, Hint, Output, Profile, Raft, RestoreError,
-    SnapshotMeta, SnapshotWrite, WriteBatch,
+    self as raft, Durable, Hint, Output, Raft, RestoreError, SnapshotWrite, WriteBatch,
 };
-use raft_kv_log::wal::{DiskWrite, Snapshot};
-use raft_kv_protocol::api::{Caller, WatchRequest, WatchResponse, Write};
+use raft_kv_log::wal::DiskWrite;
+use raft_kv_protocol::api::Write;
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::id::{Incarnation, NodeId, Ticket, WriteSeq};
-use raft_kv_protocol::request::{Request, Response};
-use raft_kv_protocol::time::{Instant, UnixTime};
-use raft_kv_store::fair::{Flow, Holder};
+use raft_kv_protocol::id::{NodeId, Ticket};
+use raft_kv_protocol::time::Instant;
+use raft_kv_store::fair::Holder;
 use raft_kv_store::watch::Watchers;
 use raft_kv_store::{Accounts, Store, Unlimited};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
-
-/// An input to [`Replica::step`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Input {
-    /// A message from another node.
-    Peer(Envelope),
-    /// The link to this peer has ended, and its host refuses connections. A false report can
-    /// cause an election, but nothing worse.
-    PeerGone(NodeId),
-    /// There is a new link to this peer, so earlier messages to and from it may have been lost. The
-    /// node repeats at once what it would otherwise repeat after a few heartbeats.
-    PeerLinked(NodeId),
-    /// A large message to or from this incarnation of a peer is moving slowly. The peer counts as
-    /// alive, although its heartbeats or replies may be late.
-    PeerBusy(NodeId, Incarnation),
-    /// The large [`PeerBody::Forward`] with this ticket is moving. Its request does not time out
-    /// meanwhile, because another attempt would start the transfer over.
-    Forwarding(Ticket),
-    /// This peer would be a much faster leader; see [`Hint::Outpaced`].
-    Outpaced(NodeId),
-    /// One attempt of a client that retries by itself. The response appears in [`Effects::reply`]
-    /// with the same ticket.
-    Client {
-        /// The driver's ID for the request. Must not be reused.
-        ticket: Ticket,
-        /// Whose share of the node it takes.
-        flow: Flow,
-        /// Who sent the request, as verified by the driver.
-        caller: Caller,
-        /// The request.
-        request: Request,
-    },
-    /// Like [`Input::Client`], for a client that does not retry. The node retries a read or a write
-    /// for up to [`Timing::call_timeout`](raft_kv_protocol::config::Timing::call_timeout), and the
-    /// write takes effect at most once.
-    Call {
-        /// The driver's ID for the request. Must not be reused.
-        ticket: Ticket,
-        /// Whose share of the node it takes.
-        flow: Flow,
-        /// Who sent the request, as verified by the driver.
-        caller: Caller,
-        /// The request.
-        request: Request,
-    },
-    /// The client of a request has gone. The node stops working on it, though a write may still
-    /// take effect, and a response may still follow. If the driver uses
-    /// [links](crate::link#the-order-of-forwarded-writes), the write never takes effect after one
-    /// that is stepped later. The same holds for a write that has failed.
-    Release(Ticket),
-    /// Ends the [wait](raft_kv_store::fair::Demand::may_wait) for a reservation.
-    Room {
-        /// What has waited.
-        holder: Holder,
-        /// Whether the driver now holds the memory, for which the replica will ask again. If not,
-        /// the request or the watch fails with this error.
-        result: Result<(), Error>,
-    },
-    /// All writes up to and including this one are durable.
-    Persisted(WriteSeq),
-    /// The [deadline](Replica::deadline) has passed. Early or spurious wakeups are harmless.
-    Wake,
-    /// The disk has become too full for more commands (`true`), or has free space again (`false`).
-    /// The driver must reserve space for the writes already in flight, and for small writes without
-    /// commands (term, vote, configuration).
-    DiskFull(bool),
-    /// Takes a snapshot now (§7), however short the log is. Ignored if the disk is full.
-    Snapshot,
-    /// A message on a watch stream. The responses appear in [`Effects::watch`]. The driver must
-    /// acknowledge them, and close the stream when its client is gone.
-    Watch {
-        /// The driver's ID for the stream. Must not be reused.
-        stream: Ticket,
-        /// Whose share of the node it takes.
-        flow: Flow,
-        /// Who sent the message, as verified by the driver.
-        caller: Caller,
-        /// The message.
-        request: WatchRequest,
-    },
-    /// A job from [`Effects::jobs`] has finished.
-    JobDone(JobResult),
-    /// The contents of the snapshot that the node was restored with, or of the one that
-    /// [`Effects::load`] has named. Until then the node can vote, store entries and lead, but
-    /// applies nothing. The snapshot is discarded if a leader has installed a newer one meanwhile.
-    SnapshotLoaded(Box<Snapshot>),
-    /// The result of one of [`Effects::fetches`], or news of the log on disk.
-    Fetched(Fetched),
-    /// A reading of this node's wall clock. A leader records the time on which the voters' clocks
-    /// agree in its commands. It may jump in either direction, and affects nothing else.
-    WallClock(UnixTime),
-    /// The capacity of this incarnation of a node, in bytes. The driver reports the node's own at
-    /// startup, and a peer's whenever it connects. Without any report, the store has no capacity.
-    Capacity(NodeId, Incarnation, u64),
-    /// The quota in bytes that this node was given, if any. The smallest among the voters applies.
-    Quota(Option<u64>),
-    /// The highest cluster version that a node supports, reported like its capacity. Without any
-    /// report, the cluster keeps its version.
-    SupportedVersion(NodeId, u32),
-    /// This node's name and client URLs, which it then has published in the configuration.
-    Profile(Profile),
-    /// What this node needs to turn authentication on. The driver reports it before a client's
-    /// request whenever the replica [needs a key](Replica::needs_token_key).
-    Login(LoginSetup),
-    /// A report about the disk, or the result of a task from [`Effects::storage`].
-    Storage(StorageInput),
-    /// The last [`Effects::recall`] that this incarnation has stored, or else the default. The
-    /// driver reports it at startup, on all nodes or on none.
-    Recalled(Box<Recall>),
-    /// An operator has confirmed this node; see [`Hint::Confirm`].
-    Confirm,
-}
-
-impl From<StorageInput> for Input {
-    fn from(input: StorageInput) -> Self {
-        Self::Storage(input)
-    }
-}
-
-/// Work for the driver. The fields can be handled independently of each other; see the [driver
-/// contract](crate).
-#[derive(Clone, Debug, Default, PartialEq)]
-#[must_use]
-pub struct Effects {
-    /// A write to make durable, in order, and then report with [`Input::Persisted`].
-    pub write: Option<DiskWrite>,
-    /// A leader's snapshot that is now on disk. The driver reads it, after it has freed what was
-    /// [dropped](Effects::dropped), and steps [`Input::SnapshotLoaded`].
-    pub load: Option<Box<SnapshotMeta>>,
-    /// Messages to send. They may be lost, reordered and, unless [`Config::no_duplicates`] is set,
-    /// duplicated.
-    pub send: Vec<Envelope>,
-    /// Responses to client requests.
-    pub reply: Vec<(Ticket, Response)>,
-    /// Responses on watch streams. Those of one stream must be delivered in order.
-    pub watch: Vec<(Ticket, WatchResponse)>,
-    /// Long computations. The driver runs each, on any thread and in any order, and reports its
-    /// result with [`Input::JobDone`].
-    pub jobs: Vec<Job>,
-    /// The [tickets](Job::ticket) of earlier jobs whose results nobody needs any more. The driver
-    /// should [cancel](Job::run_until) those.
-    pub cancelled: Vec<Ticket>,
-    /// Work on the checkpoints and the segments. The driver executes it before `write`.
-    pub storage: Vec<StorageTask>,
-    /// Work on the disk for followers and archivers that lag behind.
-    pub fetches: Vec<Fetch>,
-    /// What to store for [`Input::Recalled`]. Nothing waits for that, and a crash may lose it.
-    pub recall: Option<Box<Recall>>,
-    /// Events for logs, traces and visualization.
-    pub events: Vec<Event>,
-    /// Large values to free. That can be slow, so a driver with threads does it in the background.
-    pub dropped: Vec<Dropped>,
-}
-
-/// A large value that the node no longer needs.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Dropped {
-    /// Entries removed by log compaction.
-    Entries(Compacted),
-    /// The state of a released snapshot, or a state replaced by the leader's snapshot.
-    Store(Box<Store>),
-}
 
 /// One node of the cluster: Raft and the state machine that it replicates.
 #[derive(Clone, Debug)]
@@ -297,6 +141,9 @@ pub struct Replica {
     spools: Spools,
     page_ends: PageEnds,
     pending: Pending,
+    directives: Directives,
+    /// Whether the last [`Input::Idle`] has left work undone.
+    is_defragmenting: bool,
     effects: Effects,
 }
 
@@ -352,6 +199,8 @@ impl Replica {
             page_ends: PageEnds::default(),
             pending: Pending::new(Ticket(rng.next_u64() >> 1)),
             calls: Calls::new(rng.next_u64()),
+            directives: Directives::default(),
+            is_defragmenting: false,
             effects: Effects::default(),
         })
     }
@@ -429,6 +278,9 @@ impl Replica {
             Input::Storage(input) => self.on_storage_input(input),
             Input::Recalled(recall) => self.on_recalled(&recall),
             Input::Confirm => self.hint(Hint::Confirm),
+            Input::Skipped(entries) => self.storage.checkpoints.on_applied(entries),
+            Input::Backup(id) => self.clone_for_backup(id),
+            Input::Idle => self.defragment(),
         }
     }
 
@@ -497,7 +349,9 @@ impl Replica {
             self.update_fullness();
             self.report_limits();
             self.start_watch_loads();
-            return self.urgent_effects();
+            self.take_output();
+            self.direct_driver();
+            return self.take_effects();
         }
 
         // 3. Watches read the history before it is freed, and a snapshot holds only what is left.
@@ -528,6 +382,7 @@ impl Replica {
         self.serve_queries(accounts);
         self.page_ends.release(|ticket| self.queries.contains(ticket));
         self.release_snapshot();
+        self.direct_driver();
         self.take_effects()
     }
 
@@ -549,7 +404,7 @@ impl Replica {
         if has_work && !self.state.raft.inspect().is_loading() && !self.is_diverged() {
             return self.state.now;
         }
-        if self.storage.has_ready_write() {
+        if self.storage.has_ready_write() || self.is_defragmenting {
             return self.state.now;
         }
         let inquiry = self.inquiries.deadline(&self.state, &self.pending);

@@ -19,7 +19,7 @@ mod store;
 pub mod values;
 
 pub use store::{
-    Accounts, BYTES_PER_UNIT, CancelFlag, Evictions, Purge, ReadError, Store, Unlimited,
+    Accounts, BYTES_PER_UNIT, CancelFlag, Evictions, Framing, Purge, ReadError, Store, Unlimited,
     WorkBudget, auth, capacity, footprint, journal, lease, restore, session, watch,
 };
 

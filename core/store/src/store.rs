@@ -16,6 +16,7 @@
 //! | `stamp`, `changes` | Who made each revision and when; what has changed since a moment |
 //! | [`journal`] | The keys and their history in a node's own files; the undo history |
 //! | [`watch`] | Streams of changes, which are local to a node and not replicated |
+//! | `framing` | The length of a change in the message of such a stream |
 //! | [`lease`] | Leases, their owners and their clock |
 //! | `claims` | The claims with which locks mark their keys |
 //! | [`auth`] | Users, roles and permissions |
@@ -42,6 +43,7 @@ mod digest;
 mod erasure;
 mod failure;
 pub mod footprint;
+mod framing;
 mod history;
 pub mod journal;
 mod jump;
@@ -67,6 +69,7 @@ pub mod watch;
 pub use accounts::{Accounts, Unlimited};
 pub use budget::BYTES_PER_UNIT;
 pub use budget::{CancelFlag, ReadError, WorkBudget};
+pub use framing::Framing;
 
 use crate::store::auth::Auth;
 use crate::store::claims::Claims;

@@ -195,7 +195,6 @@ impl Api {
             memory: self.memory.clone(),
             hosts: self.hosts.clone(),
             observers: self.observers.clone(),
-            event_bytes: etcd::event_bytes,
         }
     }
 

@@ -53,15 +53,16 @@ use raft_kv_protocol::id::{Incarnation, Revision, Ticket};
 use raft_kv_protocol::request::{Reply, Resources};
 use raft_kv_replica::link::Links;
 use raft_kv_replica::storage::StorageInput;
-use raft_kv_replica::{Collector, Effects, Input, LoginSetup, Replica};
+use raft_kv_replica::{Collector, Effects, Input, LogUpkeep, LoginSetup, Replica, Stop};
 use raft_kv_store::journal::StoreFiles;
 use raft_kv_store::values::CorruptFile;
+use std::collections::BTreeMap;
 use std::future::{poll_fn, ready};
 use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::{SetOnce, oneshot, watch};
 use tokio::task::yield_now;
 use transcript::Transcript;
 use values::ValueWatch;
@@ -79,8 +80,6 @@ pub(crate) struct Shared {
     pub memory: Arc<Memory>,
     pub hosts: Arc<AllowedHosts>,
     pub observers: Observers,
-    /// The encoded length of a change in a watch of the etcd API, given its cold bytes.
-    pub event_bytes: fn(&KeyChange, [usize; 2]) -> usize,
 }
 
 /// The node's connections, buffers and free disk space, which the replica does not know.
@@ -120,6 +119,8 @@ pub(crate) struct Driver {
     jobs: Jobs,
     loader: Loader,
     last_ticket: Ticket,
+    /// The backups that wait for their clone of the state.
+    backups: BTreeMap<Ticket, oneshot::Sender<StateClone>>,
     fetcher: Fetcher,
     next_report: PendingReport,
     batcher: Batcher,
@@ -163,6 +164,7 @@ impl Driver {
             jobs: Jobs::default(),
             loader: Loader::default(),
             last_ticket: Ticket(0),
+            backups: BTreeMap::new(),
             fetcher: Fetcher::default(),
             next_report: PendingReport::default(),
             batcher: Batcher::default(),
@@ -177,8 +179,8 @@ impl Driver {
         let data_files = self.writer.data_files.clone();
         let inbox = self.shared.inbox.clone();
         let Some(mut state) = state else { return data_files.on_loaded(StoreFiles::default()) };
-        state.is_sole_member = self.is_sole_member();
-        self.replica.set_skipped(state.skipped);
+        state.is_sole_member = self.replica.raft().configuration().members.len() == 1;
+        self.replica.step(self.clock.now(), Input::Skipped(state.skipped));
         if let Err(error) = self.loader.load(state, data_files, inbox, self.fatal.clone()) {
             self.fatal.set(NodeError::cannot_start(error));
         }
@@ -236,8 +238,9 @@ impl Driver {
                 self.writer.write(write);
             }
             let effects = self.replica.effects_within(self.clock.now(), &mut self.clients);
-            self.stop_if_outdated();
-            self.stop_if_too_small();
+            if let Some(reason) = effects.stop {
+                self.stop(reason);
+            }
             if self.fatal.check().is_err() {
                 return;
             }
@@ -249,14 +252,10 @@ impl Driver {
                 self.quota_log.update_disk(self.replica.full_disk(), settings);
                 self.values.log(status.values, self.replica.last_corruption());
             }
-            self.stop_if_a_lost_value_blocks();
-            self.writer.set_commit(self.replica.raft().inspect().durable_commit());
-            self.writer.clones.set_waiting_writes(self.replica.has_waiting_writes());
-            self.writer.old_entries.set_retention(self.replica.log_retention());
-            let is_busy = self.replica.defragment();
+            self.replica.step(self.clock.now(), Input::Idle);
             self.publish_memory();
-            let deadline = if is_busy { self.clock.now() } else { self.replica.deadline() };
-            let deadline = deadline.min(self.shared.transport.inspect(Links::deadline));
+            let deadline =
+                self.replica.deadline().min(self.shared.transport.inspect(Links::deadline));
             // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
             // on this thread must still get their turn.
             if !inbound.clients.is_empty() || self.batcher.deadline() <= self.clock.now() {
@@ -345,10 +344,8 @@ impl Driver {
                 }
                 Inbound::CloneState(reply) => {
                     self.last_ticket = self.last_ticket.next();
-                    if let Some(snapshot) = self.replica.clone_for_backup(self.last_ticket) {
-                        let _ =
-                            reply.send(StateClone::new(self.last_ticket, snapshot, &self.writer));
-                    }
+                    self.backups.insert(self.last_ticket, reply);
+                    self.replica.step(now, Input::Backup(self.last_ticket));
                 }
                 Inbound::Position(reply) => _ = reply.send(Position::of(&self.replica)),
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
@@ -395,9 +392,6 @@ impl Driver {
                     responder.send(Err(OVERLOADED), None);
                     continue;
                 }
-                if self.replica.needs_token_key() {
-                    self.replica.step(now, Input::Login(self.login_setup()));
-                }
                 self.last_ticket = self.last_ticket.next();
                 let ticket = self.last_ticket;
                 let kind = RequestKind::of(&request);
@@ -443,8 +437,16 @@ impl Driver {
             recall,
             events,
             dropped,
+            backups,
+            upkeep,
+            availability,
+            needs_token_key,
+            stop: _,
         } = effects;
-        self.shared.view.publish(&self.replica, &events);
+        self.shared.view.publish(&self.replica, availability, &events);
+        if needs_token_key {
+            self.replica.step(now, Input::Login(self.login_setup()));
+        }
         if let Some(recall) = recall {
             self.shared.view.recollection.send_modify(|known| known.history = *recall);
         }
@@ -467,10 +469,7 @@ impl Driver {
         if let Some(write) = write {
             self.writer.write(write);
         }
-        self.shared.transport.update_links(|links, now| {
-            links.set_cluster_version(self.replica.cluster_version());
-            links.send(now, self.replica.raft(), send);
-        });
+        self.shared.transport.update_links(|links, now| links.send(now, &self.replica, send));
         if !reply.is_empty() {
             self.batcher.on_responses(now, reply.len());
         }
@@ -496,57 +495,46 @@ impl Driver {
             }
         }
         self.transcript.record(&events, |line| self.console.print(line));
-    }
-
-    /// Stops the node if the cluster may use commands that this build does not know.
-    fn stop_if_outdated(&self) {
-        if self.replica.is_outdated() {
-            let reason = ConfChangeError::TooOld {
-                node: self.shared.settings.identity.node,
-                supported: self.shared.settings.options.cluster_version_max,
-                required: self.replica.cluster_version(),
-            };
-            let message = format!("{reason}, and keep its data directory");
-            self.fatal.set(NodeError::identity(message));
+        if let Some(LogUpkeep { commit, retention, has_waiting_writes }) = upkeep {
+            self.writer.set_commit(commit);
+            self.writer.clones.set_waiting_writes(has_waiting_writes);
+            self.writer.old_entries.set_retention(retention);
+        }
+        for (ticket, snapshot) in backups {
+            if let (Some(reply), Some(snapshot)) = (self.backups.remove(&ticket), snapshot) {
+                let _ = reply.send(StateClone::new(ticket, *snapshot, &self.writer));
+            }
         }
     }
 
-    fn is_sole_member(&self) -> bool {
-        self.replica.raft().configuration().members.len() == 1
-    }
-
-    /// Resyncs or stops the node, if the next entry compares a value that no member has.
-    fn stop_if_a_lost_value_blocks(&self) {
-        match self.replica.needs_resync() {
-            Some(corruption) if self.is_sole_member() => self.fatal.set(NodeError::other(format!(
+    /// Stops the node, or has it start again without its data.
+    fn stop(&self, reason: Stop) {
+        let Settings { identity, options, capacity_bytes, disk_bytes, .. } = &*self.shared.settings;
+        let too_small =
+            |reason| NodeError::other(format!("this node is too small to join: {reason}"));
+        self.fatal.set(match reason {
+            Stop::Outdated { required } => {
+                let (node, supported) = (identity.node, options.cluster_version_max);
+                let reason = ConfChangeError::TooOld { node, supported, required };
+                NodeError::identity(format!("{reason}, and keep its data directory"))
+            }
+            Stop::TooSmall { limit: Limit::Disk, needed_bytes } => too_small(format!(
+                "its disk can hold {disk_bytes} bytes, and the cluster needs {needed_bytes}; give \
+                 it a disk like those of the other members"
+            )),
+            Stop::TooSmall { needed_bytes, .. } => too_small(format!(
+                "its capacity is {capacity_bytes} bytes, and the cluster's is {needed_bytes}; give \
+                 it more memory, or first restart a voter with as little"
+            )),
+            Stop::LostValue(corruption) => NodeError::other(format!(
                 "{corruption}, and a logged write compares a value in it; restore a backup, or \
                  rescue the other keys with raft-kv export --salvage"
-            ))),
-            Some(corruption) => {
+            )),
+            Stop::Resync(corruption) => {
                 let reason = format!("{corruption}, and no member has a copy any more");
-                let _ = self.corruption.set(reason);
+                return drop(self.corruption.set(reason));
             }
-            None => {}
-        }
-    }
-
-    /// Stops the node if the leader has refused it for the cluster's capacity.
-    fn stop_if_too_small(&self) {
-        if let Some((limit, needed)) = self.replica.refused_for_capacity() {
-            let Settings { capacity_bytes: own, disk_bytes, .. } = *self.shared.settings;
-            let reason = if limit == Limit::Disk {
-                format!(
-                    "its disk can hold {disk_bytes} bytes, and the cluster needs {needed}; give it \
-                     a disk like those of the other members"
-                )
-            } else {
-                format!(
-                    "its capacity is {own} bytes, and the cluster's is {needed}; give it more \
-                     memory, or first restart a voter with as little"
-                )
-            };
-            self.fatal.set(NodeError::other(format!("this node is too small to join: {reason}")));
-        }
+        });
     }
 
     /// Shares the estimate of the replica's memory. What it has dropped counts until it is freed.

@@ -88,7 +88,12 @@ impl Position {
 
 impl ReplicaView {
     /// Updates the view. The driver must call this before it sends the responses of `replica`.
-    pub(crate) fn publish(&self, replica: &Replica, events: &[Event]) {
+    pub(crate) fn publish(
+        &self,
+        replica: &Replica,
+        availability: Option<Availability>,
+        events: &[Event],
+    ) {
         let (raft, store) = (replica.raft(), replica.store());
         self.known_commit.store(raft.inspect().known_commit().0, Relaxed);
         self.revision.store(store.revision().0, Relaxed);
@@ -106,7 +111,7 @@ impl ReplicaView {
         update(&self.freshness, freshness);
         // After the users, because readers take them as final once the node has started.
         update(&self.has_started, !replica.is_starting());
-        if let Some(previous) = update(&self.availability, replica.availability()) {
+        if let Some(previous) = availability.and_then(|it| update(&self.availability, it)) {
             if self.is_unavailable() && replica.has_complete_state() {
                 warn!("ending watches and refusing gRPC connections: {}", Error::Unavailable);
             } else if previous == Availability::Unavailable {

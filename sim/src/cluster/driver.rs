@@ -5,6 +5,7 @@ use crate::cluster::Sim;
 use crate::cluster::startup::cannot_load;
 use crate::disk::{Append, with_bad_bytes};
 use crate::network::{Endpoint, Packet};
+use crate::node::defragment;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
@@ -57,7 +58,9 @@ impl Sim {
         self.report_wall_clock(index);
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
-        if let Some(replica) = node.replica.as_mut().filter(|replica| replica.needs_token_key()) {
+        if let Some(replica) = &mut node.replica
+            && std::mem::take(&mut node.needs_token_key)
+        {
             replica.step(now, Input::Login(login_setup(node.id, now)));
         }
         let waiting = node.waiting();
@@ -97,7 +100,7 @@ impl Sim {
     }
 
     /// Takes the node's effects, passes them to the checker and executes them.
-    fn execute_effects(
+    pub(super) fn execute_effects(
         &mut self,
         index: usize,
         take: fn(&mut Replica, Instant, &mut dyn Accounts) -> Effects,
@@ -106,7 +109,10 @@ impl Sim {
         let now = node.time(self.now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
         let mut effects = take(replica, now, &mut node.memory);
-        while replica.defragment() {}
+        defragment(replica);
+        node.needs_token_key |= effects.needs_token_key;
+        node.upkeep = effects.upkeep.or(node.upkeep);
+        node.stop = effects.stop;
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
             recorder.add(index, &effects);
@@ -190,6 +196,9 @@ impl Sim {
             let snapshot = self.nodes[index].disk.read_snapshot(&meta);
             self.begin_load(index, snapshot.map_err(|error| cannot_load(id, error))?);
             self.schedule_run(index);
+        }
+        for (backup, snapshot) in effects.backups {
+            snapshot.map_or(Ok(()), |snapshot| self.back_up_values(index, backup, &snapshot))?;
         }
         self.trigger_faults(id, &effects.events);
         self.schedule_timer(index);

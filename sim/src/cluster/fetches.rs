@@ -6,8 +6,8 @@ use crate::disk::with_bad_bytes;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_consensus::ChunkRequest;
-use raft_kv_log::wal::LogRange;
 use raft_kv_log::wal::snapshot::Encoder;
+use raft_kv_log::wal::{LogRange, LogRetention};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_replica::storage::{CloneHolder, StorageInput};
@@ -38,7 +38,7 @@ impl Sim {
         let (serves_all, node) = (self.serves_old_entries(), &mut self.nodes[index]);
         let now = node.time(self.now);
         let Some(replica) = &mut node.replica else { return };
-        let mut retention = replica.log_retention();
+        let mut retention = node.upkeep.map_or(LogRetention::ALL, |upkeep| upkeep.retention);
         if node.spools.is_empty() && retention.after >= replica.raft().log().base().index {
             node.spooled_at = None;
         }

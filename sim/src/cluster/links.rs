@@ -87,7 +87,7 @@ impl Sim {
                 self.connections.on_sent(envelope, node.starts, number, self.now, stamp);
             }
         }
-        links.send(now, replica.raft(), envelopes);
+        links.send(now, replica, envelopes);
         for event in events {
             if let RaftEvent::ConfigurationAdopted { configuration, .. } = event {
                 links.set_members(configuration);

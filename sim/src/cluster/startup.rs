@@ -246,7 +246,7 @@ impl Sim {
         };
         let mut replica = Replica::restore(config, durable, silent_since)
             .map_err(|error| cannot_load(node.id, error))?;
-        replica.set_skipped(skipped);
+        replica.step(silent_since, Input::Skipped(skipped));
         if self.options.native_fast_paths {
             replica.step(silent_since, Input::Recalled(Box::new(node.recall.clone())));
         }
@@ -264,6 +264,7 @@ impl Sim {
             check_foreign_leader(&replica, silent_since)?;
         }
         node.replica = Some(replica);
+        (node.upkeep, node.needs_token_key, node.stop) = (None, true, None);
 
         let capacities = [Some(4 << 10), Some(64 << 10), None];
         let capacity = capacities[(mix(self.options.seed ^ node.starts << 32) % 3) as usize];

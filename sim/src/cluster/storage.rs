@@ -11,7 +11,7 @@ use raft_kv_consensus::{Entry, Payload};
 use raft_kv_protocol::api::{Caller, Command, KeyRange, Op, Write};
 use raft_kv_protocol::id::Index;
 use raft_kv_replica::storage::{DiskCapacity, StorageInput};
-use raft_kv_replica::{Input, Replica};
+use raft_kv_replica::{Input, Stop};
 use std::time::Duration;
 
 /// What every disk can hold once the faults have ended.
@@ -112,7 +112,9 @@ impl Sim {
     /// and is started again on a larger machine.
     pub(super) fn enlarge_if_refused(&mut self, index: usize) -> Check {
         let node = &mut self.nodes[index];
-        let Some((_, capacity)) = node.replica().and_then(Replica::refused_for_capacity) else {
+        let (true, Some(Stop::TooSmall { needed_bytes: capacity, .. })) =
+            (node.replica.is_some(), node.stop)
+        else {
             return Ok(());
         };
         ensure(node.is_undersized, Property::Membership, || {
@@ -163,7 +165,7 @@ impl Sim {
                 Ok(())
             }
             StorageEvent::ColdWork => self.ask_for_cold_work(id),
-            StorageEvent::Backup => self.back_up_values(index),
+            StorageEvent::Backup => self.request_backup(index),
             StorageEvent::MemoryShortage => {
                 node.is_short_of_memory = !node.is_short_of_memory;
                 let room = if node.is_short_of_memory { 0 } else { u64::MAX };

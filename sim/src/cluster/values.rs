@@ -6,11 +6,13 @@ use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
 use crate::disk::{BadBytes, MISSING, lacks_a_file, with_bad_bytes};
 use crate::sometimes::Point;
+use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
 use raft_kv_protocol::request::Wait;
+use raft_kv_protocol::time::Instant;
 use raft_kv_replica::storage::{CloneHolder, StorageInput};
-use raft_kv_replica::{Effects, Input, Job, JobKind, Replica};
+use raft_kv_replica::{Effects, Input, Job, JobKind, Replica, Stop};
 use std::collections::BTreeSet;
 
 /// A disk gets no further corruption while it has this many bad bytes.
@@ -82,9 +84,8 @@ impl Sim {
     /// too many. The node then waits until its disk heals.
     pub(super) fn resync_if_needed(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
-        let has_peers = |it: &&Replica| it.raft().configuration().members.len() > 1;
-        match node.replica().filter(has_peers).and_then(Replica::needs_resync) {
-            Some(corruption) if self.atlas().may_lose(index, Loss::Detected) => {
+        match node.stop.filter(|_| node.replica.is_some()) {
+            Some(Stop::Resync(corruption)) if self.atlas().may_lose(index, Loss::Detected) => {
                 self.crash(index)?;
                 self.start_new_incarnation(index, &corruption.to_string())
             }
@@ -92,14 +93,21 @@ impl Sim {
         }
     }
 
+    /// Asks a node for a clone of its state.
+    pub(super) fn request_backup(&mut self, index: usize) -> Check {
+        let Some(replica) = &mut self.nodes[index].replica else { return Ok(()) };
+        replica.step(Instant(0), Input::Backup(Ticket(self.now.0)));
+        self.execute_effects(index, |replica, _, _| replica.urgent_effects())
+    }
+
     /// Reads all values from a clone of a node's state, as a backup does, and reports any
     /// corruption.
-    pub(super) fn back_up_values(&mut self, index: usize) -> Check {
-        let id = Ticket(self.now.0);
-        let replica = self.nodes[index].replica.as_mut();
-        let Some(snapshot) = replica.and_then(|replica| replica.clone_for_backup(id)) else {
-            return Ok(());
-        };
+    pub(super) fn back_up_values(
+        &mut self,
+        index: usize,
+        id: Ticket,
+        snapshot: &Snapshot,
+    ) -> Check {
         self.hold_clone(index, CloneHolder::Backup(id));
         let node = &self.nodes[index];
         let Err(corruption) =

@@ -2,6 +2,7 @@
 
 use crate::checker::{Check, CheckFailure, Checker, Property, Report, View, ensure};
 use crate::disk::ValueFiles;
+use crate::node::defragment;
 use crate::options::{FuzzOptions, ROOMY_BYTES, limits};
 use crate::random::{Random, mix};
 use crate::sometimes::{Point, Sometimes};
@@ -43,6 +44,7 @@ pub(super) struct Driver<'a> {
     quota_bytes: Option<u64>,
     cluster_version_max: u32,
     last_reply: Option<Reply>,
+    needs_token_key: bool,
     trace: &'a mut dyn FnMut(fmt::Arguments<'_>),
 }
 
@@ -88,6 +90,7 @@ impl<'a> Driver<'a> {
             quota_bytes: random.chance(150_000).then_some(tight / 8),
             cluster_version_max: CLUSTER_VERSION_MAX - u32::from(random.chance(150_000)),
             last_reply: None,
+            needs_token_key: true,
             trace,
         }
     }
@@ -220,11 +223,12 @@ impl<'a> Driver<'a> {
     pub(super) fn settle(&mut self) -> Check {
         self.checker.on_true_time(self.now);
         for _ in 0..STEPS_MAX {
-            if self.replica.needs_token_key() {
+            if std::mem::take(&mut self.needs_token_key) {
                 self.replica.step(self.now, Input::Login(login_setup(NODE, self.now)));
             }
             let mut effects = self.replica.effects();
-            while self.replica.defragment() {}
+            self.needs_token_key = effects.needs_token_key;
+            defragment(&mut self.replica);
             for (ticket, response) in &effects.reply {
                 (self.trace)(format_args!("{}  {ticket} gets {response:?}", self.now));
                 // The checker accepts these errors, but here only backpressure has a cause.

@@ -2,9 +2,7 @@ use super::channel::Channel;
 use super::*;
 use crate::link::{Lane, Packet, Part, Prefix};
 use crate::replica::{StateCheckId, StateCheckMessage, Testimony};
-use raft_kv_consensus::{
-    self as raft, Body, Durable, Entry, Member, Message, Payload, VoteRejection,
-};
+use raft_kv_consensus::{Body, Durable, Entry, Member, Message, Payload, VoteRejection};
 use raft_kv_protocol::api::{Caller, Condition, Write};
 use raft_kv_protocol::id::{EntryId, Incarnation, Index, Round, StartId, StreamId, Ticket};
 use raft_kv_protocol::time::ClusterTime;
@@ -284,14 +282,14 @@ fn message_is_dropped_if_the_build_of_its_recipient_cannot_decode_it() {
     ];
     let all = [&old[..], &new].concat();
     let (from, incarnation, to) = (NodeId(1), Incarnation(1), NodeId(2));
-    let config = raft::Config::new(from, incarnation, Vec::new(), 1);
-    let raft = Raft::restore(config, Durable::default(), at(0)).unwrap();
+    let config = crate::Config::new(from, incarnation, Vec::new(), 1);
+    let replica = Replica::restore(config, Durable::default(), at(0)).unwrap();
     for (cluster_version_max, expected) in [(3, &old[..]), (4, &all)] {
         let mut links = links(1);
         let peer = PeerId { cluster_version_max, ..process(2, 1) };
         let connection = link_to(&mut links, at(0), peer).unwrap();
         let envelopes = all.iter().cloned().map(|body| Envelope { from, incarnation, to, body });
-        links.send(at(0), &raft, envelopes.collect());
+        links.send(at(0), &replica, envelopes.collect());
         let mut sent = Vec::new();
         while let Some(PeerFrame::Packet(packet)) = links.next_frame(at(0), connection) {
             sent.extend(packet.parts.into_iter().filter_map(|part| match part {

@@ -94,7 +94,7 @@ impl Replica {
     fn has_entry_to_apply(&self) -> bool {
         self.state.applied.index < self.state.raft.commit_index()
             && self.state.applying.is_none()
-            && !self.is_outdated()
+            && !self.versions.is_outdated(&self.state)
     }
 
     /// Whether the node can apply an entry without any further input. It collects garbage by

@@ -33,19 +33,23 @@ impl Replica {
         self.trim_undo();
     }
 
-    /// Does a bounded part of the work that keeps the store's memory dense. Returns whether the
-    /// driver should take the effects and call it again soon.
+    /// Does a bounded part of the work that keeps the store's memory dense.
     ///
     /// The work waits until the store has no clones. If it is overdue, no new ones are made.
-    pub fn defragment(&mut self) -> bool {
-        let has_worked = self.storage.clones.is_empty(&self.state)
+    pub(super) fn defragment(&mut self) {
+        self.is_defragmenting = self.storage.clones.is_empty(&self.state)
             && self.state.store.defragment(&self.state.config.limits);
         self.storage.clones.update(&self.state);
-        has_worked
+    }
+
+    /// Whether the last [`Input::Idle`](super::Input::Idle) has found work. The
+    /// [deadline](Replica::deadline) is then due.
+    pub fn is_defragmenting(&self) -> bool {
+        self.is_defragmenting
     }
 
     /// The approximate memory of the store, its clones and the log in bytes, or `None` while the
-    /// driver is loading a state. Call it after [`Replica::defragment`].
+    /// driver is loading a state.
     pub fn memory_bytes(&self) -> Option<u64> {
         if self.state.raft.inspect().is_loading() {
             return None;

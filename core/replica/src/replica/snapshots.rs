@@ -44,21 +44,14 @@ impl Snapshots {
 }
 
 impl Replica {
-    /// Reports the entries that the driver has
-    /// [skipped](raft_kv_consensus::Durable::skip_committed) at startup. They count towards the
-    /// next checkpoint.
-    pub fn set_skipped(&mut self, entries: LogSize) {
-        self.storage.checkpoints.on_applied(entries);
-    }
-
-    /// Like [`Replica::clone_state`], for the backup with this `id`. The driver must report its
-    /// progress, and that it has [dropped](super::storage::StorageInput::CloneReleased) the clone.
-    pub fn clone_for_backup(&mut self, id: Ticket) -> Option<Snapshot> {
-        let mut snapshot = self.clone_state()?;
-        // A slow backup must not keep the files of the undo history.
-        snapshot.store.keep_undo(None);
-        self.storage.register_encoded_clone(&self.state, CloneHolder::Backup(id));
-        Some(snapshot)
+    pub(super) fn clone_for_backup(&mut self, id: Ticket) {
+        let mut snapshot = self.clone_state().map(Box::new);
+        if let Some(snapshot) = &mut snapshot {
+            // A slow backup must not keep the files of the undo history.
+            snapshot.store.keep_undo(None);
+            self.storage.register_encoded_clone(&self.state, CloneHolder::Backup(id));
+        }
+        self.effects.backups.push((id, snapshot));
     }
 
     pub(super) fn load_snapshot(&mut self, Snapshot { meta, mut store }: Snapshot) {

@@ -2,7 +2,7 @@
 
 use crate::replica::{Availability, Freshness, Replica};
 use raft_kv_consensus::{DiskHealth, NotReady, Progress, Raft, SnapshotMeta};
-use raft_kv_log::wal::{LogRetention, Snapshot};
+use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::announcement::Standing;
 use raft_kv_protocol::config::Limits;
 use raft_kv_protocol::error::Limit;
@@ -167,8 +167,8 @@ impl Replica {
     }
 
     /// The applied state with the latest configuration. Takes constant time. Returns `None` while
-    /// the state is being loaded. A driver that keeps it calls [`Replica::clone_for_backup`]
-    /// instead.
+    /// the state is being loaded. A driver that keeps it steps
+    /// [`Input::Backup`](super::Input::Backup) instead.
     pub fn clone_state(&self) -> Option<Snapshot> {
         let time = self.state.applied_time();
         let configuration = self.state.raft.configuration();
@@ -194,18 +194,6 @@ impl Replica {
         self.storage.last_corruption()
     }
 
-    /// The corruption that keeps this node from applying entries, if no member has a copy of the
-    /// value, and a quorum does not need this node. The driver should then start it again without
-    /// data. A sole member reports it too. Its driver must stop, and keep the data for a rescue.
-    pub fn needs_resync(&self) -> Option<CorruptFile> {
-        self.storage.repairs.must_resync()
-    }
-
-    /// Which retired segments of the log the driver should keep for members and archivers.
-    pub fn log_retention(&self) -> LogRetention {
-        self.storage.log_retention(&self.state)
-    }
-
     /// The Raft state.
     pub fn raft(&self) -> &Raft {
         &self.state.raft
@@ -227,12 +215,6 @@ impl Replica {
         self.tracker.is_starting(&self.state)
     }
 
-    /// If the leader refuses this node as too small, the limit that it cannot meet, and how many
-    /// bytes that needs. The driver should then stop the node.
-    pub fn refused_for_capacity(&self) -> Option<(Limit, u64)> {
-        self.quotas.refused()
-    }
-
     /// Whether the node waits for a report on a checkpoint.
     pub fn awaits_checkpoint(&self) -> bool {
         self.storage.checkpoints.is_in_progress()
@@ -243,26 +225,9 @@ impl Replica {
         self.storage.holds_writes()
     }
 
-    /// Whether any write waits for a checkpoint, a transfer or a backup. The driver should then let
-    /// those use the disk without regard for the log's fsyncs.
-    pub fn has_waiting_writes(&self) -> bool {
-        self.holds_writes() || self.speed_check.awaits_checkpoint()
-    }
-
-    /// Whether the driver should step [`Input::Login`](super::Input::Login) with a new key.
-    pub fn needs_token_key(&self) -> bool {
-        self.authentication.needs_key()
-    }
-
     /// The cluster version as of the last applied entry, or 0 if no leader has chosen one yet.
     pub fn cluster_version(&self) -> u32 {
         self.state.cluster_version()
-    }
-
-    /// Whether the cluster version is higher than this node supports. It then applies no more
-    /// entries, and the driver must stop it.
-    pub fn is_outdated(&self) -> bool {
-        self.versions.is_outdated(&self.state)
     }
 
     /// Whether this node has stopped, because its state differs from that of a quorum. It then only

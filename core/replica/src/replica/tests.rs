@@ -16,13 +16,16 @@ mod value_files;
 mod values;
 
 use super::*;
+use crate::replica::storage::{StorageInput, StorageTask};
 use raft_kv_consensus::{Entry, HardState, Member, Payload};
-use raft_kv_protocol::api::{AuthChange, Command, Condition, Read, Write};
+use raft_kv_log::wal::Snapshot;
+use raft_kv_protocol::api::{AuthChange, Caller, Command, Condition, Read, WatchRequest, Write};
 use raft_kv_protocol::config::Limits;
 use raft_kv_protocol::error::ConfChangeError;
 use raft_kv_protocol::id::{Incarnation, Index, LeaseId, Revision, Term};
-use raft_kv_protocol::request::Reply;
-use raft_kv_protocol::time::ClusterTime;
+use raft_kv_protocol::request::{Reply, Request, Response};
+use raft_kv_protocol::time::{ClusterTime, UnixTime};
+use raft_kv_store::fair::Flow;
 use std::time::Duration;
 
 /// The only voter, with `commands` in its log. It has applied as many of the first `commit` as it

@@ -158,8 +158,8 @@ mod tests {
 
     #[test]
     fn outdated_node_stops_before_the_first_unknown_command() {
-        let replica = restored(vec![configure(CLUSTER_VERSION_MAX + 1), vec![0, 99]], 2);
-        assert!(replica.is_outdated());
+        let mut replica = restored(vec![configure(CLUSTER_VERSION_MAX + 1), vec![0, 99]], 2);
+        assert!(matches!(replica.effects().stop, Some(crate::Stop::Outdated { .. })));
         assert_eq!(replica.state.applied, EntryId { term: Term(1), index: Index(1) });
     }
 

@@ -40,7 +40,6 @@ pub(crate) use direct::DirectCall;
 pub(crate) use framing::{PREFIX_BYTES, framed_length};
 pub use gateway::calls;
 pub(crate) use gateway::{method_name, methods};
-pub(crate) use items::event_bytes;
 pub(crate) use measure::most_elements;
 
 use crate::api::Api;

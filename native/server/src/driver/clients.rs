@@ -9,8 +9,8 @@ use raft_kv_protocol::api::{KeyChange, Read, WatchEvent, WatchResponse, Write};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
 use raft_kv_protocol::request::{Request, Response};
-use raft_kv_store::Accounts;
 use raft_kv_store::fair::{Demand, Flow, Holder, Purpose, share_max};
+use raft_kv_store::{Accounts, Framing};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -25,7 +25,6 @@ const FIELD_NAME_BYTES: usize = 64;
 pub(super) struct Clients {
     budget: Arc<MemoryBudget>,
     inbox: Inbox,
-    event_bytes: fn(&KeyChange, [usize; 2]) -> usize,
     requests: HashMap<Ticket, (Responder, RequestKind, Reservation)>,
     streams: HashMap<Ticket, Stream>,
 }
@@ -87,7 +86,6 @@ impl Clients {
         Self {
             budget: shared.budget.clone(),
             inbox: shared.inbox.clone(),
-            event_bytes: shared.event_bytes,
             requests: HashMap::new(),
             streams: HashMap::new(),
         }
@@ -200,10 +198,10 @@ impl Accounts for Clients {
         }
     }
 
-    fn encoded_bytes(&self, stream: Ticket, change: &KeyChange, cold_bytes: [usize; 2]) -> usize {
+    fn framing(&self, stream: Ticket) -> Framing {
         let is_json =
             self.streams.get(&stream).is_some_and(|open| open.sink.format == Format::Gateway);
-        (self.event_bytes)(change, cold_bytes) + if is_json { FIELD_NAME_BYTES } else { 0 }
+        Framing::Tagged { change_bytes: if is_json { FIELD_NAME_BYTES } else { 0 } }
     }
 
     fn discard(&mut self, stream: Ticket) {

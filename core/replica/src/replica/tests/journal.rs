@@ -12,6 +12,7 @@ use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::{Limits, ValueLimits};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{ClientId, Index, LeaseId, NodeId, Revision, Sequence};
+use raft_kv_protocol::request::Reply;
 use raft_kv_protocol::time::{ClusterTime, UnixTime};
 use raft_kv_store::auth::Auth;
 use raft_kv_store::files::FileKind;
@@ -457,9 +458,7 @@ fn purge_leaves_no_name_that_the_last_revision_has_deleted() {
     fixture.restart();
     let read = raft_kv_protocol::api::Read::History { key: name, before: None };
     let history = fixture.store.read(&read, &Limits::default(), &mut WorkBudget::new(usize::MAX));
-    assert!(
-        matches!(history, Ok(raft_kv_protocol::request::Reply::History(history)) if history.items.is_empty())
-    );
+    assert!(matches!(history, Ok(Reply::History(history)) if history.items.is_empty()));
     assert_eq!(fixture.store.changes_after(Revision(0)).count(), 0);
 }
 

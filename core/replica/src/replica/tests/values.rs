@@ -211,11 +211,11 @@ fn node_that_no_copy_can_help_resyncs_only_once_a_quorum_does_not_need_it() {
     cluster.run(SECOND);
     cluster.held_kind = None;
     cluster.run(SECOND * 30);
-    assert_eq!((cluster.nodes[1].0.needs_resync(), cluster.corrupt_files(1)), (None, 1));
+    assert_eq!((cluster.nodes[1].0.effects().stop, cluster.corrupt_files(1)), (None, 1));
     cluster.call(0, set("small")).expect("the corrupt node still stores the log");
     cluster.down = None;
     cluster.run(SECOND * 30);
-    assert!(cluster.nodes[1].0.needs_resync().is_some());
+    assert!(matches!(cluster.nodes[1].0.effects().stop, Some(Stop::Resync(_))));
 }
 
 /// Corrupts both files of `node`, and lets a read find that out.

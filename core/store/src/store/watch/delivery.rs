@@ -3,6 +3,7 @@
 use crate::fair::{Demand, Holder};
 use crate::store::Store;
 use crate::store::accounts::Accounts;
+use crate::store::framing::Framing;
 use crate::store::version::Position;
 use crate::store::watch::draft::Draft;
 use crate::store::watch::index::check_work;
@@ -48,12 +49,12 @@ impl Stream {
         mut bytes: usize,
         store: &Store,
         limits: &Limits,
-        encoded_bytes: impl Fn(&Draft) -> usize,
+        framing: Framing,
     ) {
         let end = Position::after(from.revision);
         let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
         let (next, work) = watcher.find_changes(store, from..end, limits, |_, change| {
-            bytes = bytes.saturating_add(encoded_bytes(&change));
+            bytes = bytes.saturating_add(framing.length(&change.change, change.cold_bytes()));
             end
         });
         self.turn_work = FIXED_WORK + work;
@@ -109,9 +110,7 @@ impl Stream {
         out: &mut Responses,
     ) -> Option<Position> {
         if let Some(LargeRevision::Measuring { next, bytes }) = self.large {
-            self.measure(next, bytes, store, limits, |change| {
-                accounts.encoded_bytes(ticket, &change.change, change.cold_bytes())
-            });
+            self.measure(next, bytes, store, limits, accounts.framing(ticket));
             return None;
         }
         let (changes, next) = self.collect(end, store, limits)?;

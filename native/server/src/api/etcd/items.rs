@@ -50,17 +50,8 @@ fn bare_event(change: &KeyChange) -> Event {
     Event { r#type: kind.into(), ..Event::default() }
 }
 
-/// The number of bytes that [`append_event`] adds for `change`, once its empty values are replaced
-/// by ones of `cold_bytes`.
-pub(crate) fn event_bytes(change: &KeyChange, cold_bytes: [usize; 2]) -> usize {
-    let items = [&change.item].into_iter().chain(&change.previous);
-    let cold_fields = cold_bytes.map(|bytes| if bytes > 0 { field_length(bytes) } else { 0 });
-    let item_bytes: usize =
-        items.zip(cold_fields).map(|(item, cold)| field_length(split(item).2 + cold)).sum();
-    field_length(bare_event(change).encoded_len() + item_bytes)
-}
-
 /// Appends an event to the last of `fragments`, or to a new one. A fragment has at least one event.
+/// Its length is that of [`Framing::Tagged`](raft_kv_store::Framing::Tagged).
 pub(super) fn append_event(
     fragments: &mut Vec<Encoded>,
     change: &KeyChange,
@@ -116,6 +107,7 @@ mod tests {
     use super::*;
     use raft_kv_etcd_api::etcdserverpb::WatchResponse;
     use raft_kv_protocol::id::{LeaseId, Revision};
+    use raft_kv_store::Framing;
 
     fn item(value_bytes: Option<usize>) -> Item {
         let (key, value) = ("key".into(), value_bytes.map(|bytes| vec![7; bytes].into()));
@@ -128,6 +120,8 @@ mod tests {
         WatchResponse::decode(&bytes[PREFIX_BYTES..]).unwrap().events
     }
 
+    const FRAMING: Framing = Framing::Tagged { change_bytes: 0 };
+
     #[test]
     fn events_decode_to_their_items_and_large_values_are_not_copied() {
         for (kind, bytes) in
@@ -136,14 +130,14 @@ mod tests {
             let (item, previous, mut fragments) = (item(bytes), item(Some(70_000)), Vec::new());
             let change = KeyChange { item: item.clone(), previous: Some(previous.clone()) };
             append_event(&mut fragments, &change, false);
-            assert_eq!(fragments[0].len(), event_bytes(&change, [0; 2]));
+            assert_eq!(fragments[0].len(), FRAMING.length(&change, [0; 2]));
             let (mut draft, mut cold_bytes) = (change.clone(), [0; 2]);
             for (item, cold) in
                 [&mut draft.item].into_iter().chain(&mut draft.previous).zip(&mut cold_bytes)
             {
                 *cold = item.value.as_mut().map_or(0, |value| std::mem::take(value).len());
             }
-            assert_eq!(fragments[0].len(), event_bytes(&draft, cold_bytes));
+            assert_eq!(fragments[0].len(), FRAMING.length(&draft, cold_bytes));
             let value = previous.value.as_ref().unwrap().as_ptr();
             assert!(fragments[0].clone().into_segments().iter().any(|it| it.as_ptr() == value));
             let [kv, prev_kv] = [item, previous].map(convert::key_value).map(Some);
