@@ -99,7 +99,7 @@ fn run(seed: u64, length: usize, segment_bytes: u64) -> Vec<Run> {
         Run::new(name, node.written, segment_bytes, &random_bytes(!seed, length))
     };
     // Skip a node that has just lost its disk and has written nothing since.
-    let disks = cluster.testbed.nodes.into_iter().map(|(id, node)| (id, node.storage));
+    let disks = cluster.testbed.nodes.into_iter().map(|(id, node)| (id, node.driver.storage));
     disks.filter(|(_, node)| !node.written.is_empty()).map(record).collect()
 }
 

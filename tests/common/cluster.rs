@@ -10,8 +10,9 @@ use raft_kv_protocol::config::Limits;
 use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_protocol::request::{Consistency, Request};
 use raft_kv_protocol::time::Instant;
-use raft_kv_replica::{Config, Effects, Envelope, Input, Replica};
-use raft_kv_testbed::{Storage, Testbed, config, member};
+use raft_kv_replica::in_memory::Storage;
+use raft_kv_replica::{Config, Envelope, Input, Replica};
+use raft_kv_testbed::{Durability, Testbed, config, member};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -46,10 +47,16 @@ impl Storage for Recorder {
         self.written.push(write);
     }
 
-    fn read(&self) -> (Durable, Option<Snapshot>) {
+    fn load(&self) -> Option<Snapshot> {
+        self.state.snapshot.clone()
+    }
+}
+
+impl Durability for Recorder {
+    fn recover(&self) -> Durable {
         let DurableState { hard_state, snapshot, entries, commit } = self.state.clone();
-        let meta = snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
-        (Durable { hard_state, snapshot: meta, entries, commit, ..Durable::default() }, snapshot)
+        let snapshot = snapshot.map(|snapshot| snapshot.meta);
+        Durable { hard_state, snapshot, entries, commit, ..Durable::default() }
     }
 }
 
@@ -124,7 +131,7 @@ impl Cluster {
                 if tape.below(8) == 1 && *self.lossy_node.get_or_insert(id) == id {
                     node.config.incarnation.0 += 100;
                     node.config.initial_members.clear();
-                    node.storage = Recorder::default();
+                    node.driver.storage = Recorder::default();
                 }
                 node.config.seed += 100;
                 node.start(now);
@@ -173,12 +180,13 @@ impl Cluster {
         let Testbed { now, nodes, in_flight, .. } = &mut self.testbed;
         for node in nodes.values_mut() {
             for take in [Replica::urgent_effects, Replica::effects] {
-                let Effects { write, load, send, fetches, .. } = take(node.running());
-                node.unsynced.extend(write);
-                fetches.into_iter().for_each(|fetch| node.fetch(*now, fetch));
-                if load.is_some() {
-                    node.load(*now);
-                }
+                let mut effects = take(node.running());
+                node.driver.accept(&mut effects);
+                let (replica, chunk_bytes) =
+                    (&mut node.replica, node.config.limits.snapshot_chunk_bytes);
+                let replica = replica.as_mut().expect("all nodes run");
+                node.driver.finish_reads(chunk_bytes, |result| replica.step(*now, result));
+                let send = effects.send;
                 self.recently_sent.extend(send.iter().cloned());
                 in_flight.extend(send);
             }

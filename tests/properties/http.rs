@@ -242,13 +242,13 @@ async fn drive(inbound: &mut tokio::sync::mpsc::UnboundedReceiver<Inbound>) {
         testbed.now = testbed.now.max(node.running().deadline());
         node.running().step(testbed.now, Input::Wake);
         loop {
-            let effects = node.running().effects();
+            let mut effects = node.running().effects();
+            node.driver.accept(&mut effects);
             for (ticket, response) in effects.reply {
                 if let Some(responder) = pending.remove(&ticket) {
                     responder.send(response, None);
                 }
             }
-            node.unsynced.extend(effects.write);
             if !node.persist(testbed.now) {
                 break;
             }

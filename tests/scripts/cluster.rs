@@ -10,12 +10,13 @@ use raft_kv_protocol::config::{Limits, Timing};
 use raft_kv_protocol::id::{EntryId, Incarnation, NodeId, Ticket};
 use raft_kv_protocol::request::Request;
 use raft_kv_protocol::time::Instant;
+use raft_kv_replica::in_memory::Storage;
 use raft_kv_replica::{
-    Config, Dropped, Effects, Envelope, Fetch, Fetched, Input, Job, LogRead, Recall, Replica,
+    Config, Dropped, Effects, Envelope, Fetch, Fetched, Input, LogRead, Recall, Replica,
 };
 use raft_kv_store::Accounts;
 use raft_kv_store::fair::{Demand, Flow, Holder};
-use raft_kv_testbed::{Node, Storage, Testbed, config};
+use raft_kv_testbed::{Durability, Node, Testbed, config};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The WAL segment size. It is small so that scripts cross segment boundaries.
@@ -60,7 +61,6 @@ impl Accounts for Memory {
 #[derive(Default)]
 pub(crate) struct Host {
     disk: Disk,
-    recall: Recall,
     /// What `backup` has saved.
     backup: Option<(Disk, Recall, Incarnation)>,
     wal: Option<Wal>,
@@ -75,13 +75,17 @@ pub(crate) struct Host {
     pub(crate) manual: bool,
     /// The number of entries that the replica has given its driver to free.
     pub(crate) freed: usize,
-    /// The jobs that have been started and not yet run, oldest first.
-    jobs: VecDeque<Job>,
     /// The bytes of each watch stream that are not yet acknowledged.
     unacknowledged: BTreeMap<Ticket, usize>,
 }
 
 impl Host {
+    fn read(&self) -> (Durable, Option<Snapshot>) {
+        let (durable, snapshot) = self.disk.recover().expect("script disks are never corrupt");
+        let earlier_terms = if self.keeps_log { self.scan().1 } else { Vec::new() };
+        (Durable { earlier_terms, ..durable }, snapshot)
+    }
+
     /// The index and the terms that a start finds.
     fn scan(&self) -> (LogIndex, Vec<EntryId>) {
         let mut replay = Replay::new(SALT);
@@ -93,12 +97,18 @@ impl Host {
     }
 }
 
-impl Storage for Host {
+impl Durability for Host {
     fn open(&mut self, config: &Config) {
         self.index = self.scan().0;
         self.wal = self.disk.wal(config.id, config.incarnation, SEGMENT_BYTES).ok();
     }
 
+    fn recover(&self) -> Durable {
+        self.read().0
+    }
+}
+
+impl Storage for Host {
     fn write(&mut self, write: DiskWrite) {
         let wal = self.wal.as_mut().expect("script disks are never corrupt");
         let ops = wal.append(&write);
@@ -115,10 +125,8 @@ impl Storage for Host {
         wal.on_synced();
     }
 
-    fn read(&self) -> (Durable, Option<Snapshot>) {
-        let (durable, snapshot) = self.disk.recover().expect("script disks are never corrupt");
-        let earlier_terms = if self.keeps_log { self.scan().1 } else { Vec::new() };
-        (Durable { earlier_terms, ..durable }, snapshot)
+    fn load(&self) -> Option<Snapshot> {
+        self.read().1
     }
 
     fn read_log(&mut self, range: LogRange) -> Vec<Entry> {
@@ -164,7 +172,7 @@ impl Cluster {
         let version_of = |node| {
             Input::SupportedVersion(node, *versions.get(&node).unwrap_or(&CLUSTER_VERSION_MAX))
         };
-        let recall = Box::new(self.node(id)?.storage.recall.clone());
+        let recall = Box::new(self.node(id)?.driver.recall.clone());
         self.step(id, Input::Recalled(recall))?;
         self.step(id, version_of(id))?;
         let running = self.testbed.replicas().map(|replica| replica.raft().id());
@@ -219,7 +227,7 @@ impl Cluster {
         write: &DiskWrite,
     ) -> Result<(), String> {
         let node = self.node(id)?;
-        node.storage.write(write.clone());
+        node.driver.storage.write(write.clone());
         node.start(Instant(0));
         Ok(())
     }
@@ -274,6 +282,7 @@ impl Cluster {
     pub(crate) fn acknowledge(&mut self, id: NodeId, stream: Ticket) -> Result<(), String> {
         let bytes = self
             .node(id)?
+            .driver
             .storage
             .unacknowledged
             .remove(&stream)
@@ -293,7 +302,7 @@ impl Cluster {
     pub(crate) fn finish_job(&mut self, id: NodeId) -> Result<(), String> {
         let job = self
             .node(id)?
-            .storage
+            .driver
             .jobs
             .pop_front()
             .ok_or_else(|| format!("node {id} has no job"))?;
@@ -319,14 +328,19 @@ impl Cluster {
                 recall,
                 events,
                 dropped,
+                backups: _,
+                upkeep: _,
+                availability: _,
+                needs_token_key: _,
+                stop: _,
             } = self.replica(id)?.effects_within(now, &mut memory);
             self.memory = memory;
             if let Some(recall) = recall {
-                self.node(id)?.storage.recall = *recall;
+                self.node(id)?.driver.recall = *recall;
             }
             for dropped in dropped {
                 if let Dropped::Entries(entries) = dropped {
-                    self.node(id)?.storage.freed += entries.len();
+                    self.node(id)?.driver.storage.freed += entries.len();
                 }
             }
             for event in events {
@@ -353,12 +367,12 @@ impl Cluster {
                 self.record(line);
             }
             for (stream, response) in watch {
-                *self.node(id)?.storage.unacknowledged.entry(stream).or_default() +=
+                *self.node(id)?.driver.storage.unacknowledged.entry(stream).or_default() +=
                     response.size();
                 self.record(format!("n{id} on stream {}: {}", stream.0, show::watched(&response)));
             }
             for job in jobs {
-                self.node(id)?.storage.jobs.push_back(job);
+                self.node(id)?.driver.jobs.push_back(job);
                 self.record(format!("n{id} starts a job"));
             }
             if load.is_some() {
@@ -368,8 +382,8 @@ impl Cluster {
             let Some(write) = write else { continue };
             let (seq, shown) = (write.seq, show::write(&write));
             let node = self.node(id)?;
-            node.unsynced.push_back(write);
-            if node.storage.manual {
+            node.driver.unsynced.push_back(write);
+            if node.driver.storage.manual {
                 self.record(format!("n{id} writes #{seq}: {shown}"));
             } else {
                 node.sync(1);
@@ -384,7 +398,7 @@ impl Cluster {
         if let Fetch::Entries(read) = fetch {
             let LogRange { first, last, .. } = read.range;
             self.record(format!("n{id} reads entries {first} to {last} from its disk"));
-            let host = &mut self.node(id)?.storage;
+            let host = &mut self.node(id)?.driver.storage;
             if host.manual {
                 host.reads.push_back(read);
                 return Ok(());
@@ -398,7 +412,7 @@ impl Cluster {
 
     /// Completes a node's oldest read of the log.
     pub(crate) fn finish_read(&mut self, id: NodeId) -> Result<(), String> {
-        let host = &mut self.node(id)?.storage;
+        let host = &mut self.node(id)?.driver.storage;
         let read = host.reads.pop_front().ok_or_else(|| format!("node {id} has no read"))?;
         let entries = host.read_log(read.range);
         self.step(id, Input::Fetched(Fetched::Entries(read, entries)))
@@ -406,7 +420,7 @@ impl Cluster {
 
     /// Makes a node serve the entries that leave its memory from now on from its disk.
     pub(crate) fn keep_log(&mut self, id: NodeId) -> Result<(), String> {
-        self.node(id)?.storage.keeps_log = true;
+        self.node(id)?.driver.storage.keeps_log = true;
         let (now, replica) = (self.testbed.now, self.replica(id)?);
         replica.step(now, Input::Fetched(Fetched::LogStart(replica.raft().log().base().index)));
         Ok(())
@@ -414,7 +428,7 @@ impl Cluster {
 
     /// Overwrites a node's oldest retired segment with zeros.
     pub(crate) fn corruption(&mut self, id: NodeId) -> Result<(), String> {
-        let oldest = self.node(id)?.storage.retired.values_mut().next();
+        let oldest = self.node(id)?.driver.storage.retired.values_mut().next();
         oldest.ok_or("there is no retired segment")?.fill(0);
         Ok(())
     }
@@ -482,10 +496,11 @@ impl Cluster {
     /// Simulates a power failure: the node stops and loses its unsynced writes.
     pub(crate) fn crash(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node(id)?;
-        let lost: Vec<String> = node.unsynced.drain(..).map(|w| format!("#{}", w.seq)).collect();
-        node.storage.jobs.clear();
-        node.storage.reads.clear();
-        node.storage.unacknowledged.clear();
+        let lost: Vec<String> =
+            node.driver.unsynced.drain(..).map(|w| format!("#{}", w.seq)).collect();
+        node.driver.jobs.clear();
+        node.driver.storage.reads.clear();
+        node.driver.storage.unacknowledged.clear();
         if node.replica.take().is_none() {
             return Err(format!("node {id} is already down"));
         }
@@ -502,8 +517,8 @@ impl Cluster {
         if node.replica.is_some() {
             return Err(format!("node {id} is up"));
         }
-        (node.storage.disk, node.storage.recall) = Default::default();
-        node.storage.retired.clear();
+        (node.driver.storage.disk, node.driver.recall) = Default::default();
+        node.driver.storage.retired.clear();
         node.config.incarnation.0 += 100;
         if detected {
             node.config.initial_members.clear();
@@ -514,7 +529,7 @@ impl Cluster {
     /// Saves a copy of a node's disk.
     pub(crate) fn backup(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node(id)?;
-        let Host { disk, recall, backup, .. } = &mut node.storage;
+        let (Host { disk, backup, .. }, recall) = (&mut node.driver.storage, &node.driver.recall);
         *backup = Some((disk.clone(), recall.clone(), node.config.incarnation));
         Ok(())
     }
@@ -525,8 +540,8 @@ impl Cluster {
         if node.replica.is_some() {
             return Err(format!("node {id} is up"));
         }
-        (node.storage.disk, node.storage.recall, node.config.incarnation) =
-            node.storage.backup.take().ok_or("there is no backup")?;
+        (node.driver.storage.disk, node.driver.recall, node.config.incarnation) =
+            node.driver.storage.backup.take().ok_or("there is no backup")?;
         Ok(())
     }
 
@@ -538,7 +553,7 @@ impl Cluster {
         if node.replica.is_some() {
             return Err(format!("node {id} is up"));
         }
-        let shown = show::durable(&node.storage.read().0);
+        let shown = show::durable(&node.driver.storage.read().0);
         // Give every start of every node a distinct seed.
         node.config.seed += 1_000;
         node.start(now);

@@ -240,7 +240,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
     let id = args.node()?;
     match name {
         "disk" => {
-            cluster.node(id)?.storage.manual = match args.word("a disk mode")? {
+            cluster.node(id)?.driver.storage.manual = match args.word("a disk mode")? {
                 "manual" => true,
                 "auto" => false,
                 "full" => return cluster.step(id, Input::DiskFull(true)),
@@ -273,7 +273,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         "backup" => cluster.backup(id),
         "restore" => cluster.restore(id),
         "freed" => {
-            let freed = cluster.node(id)?.storage.freed;
+            let freed = cluster.node(id)?.driver.storage.freed;
             cluster.record(format!("n{id} gave its driver {freed} entries to free"));
             Ok(())
         }

@@ -132,7 +132,7 @@ impl Cluster {
 
     /// Returns what the leader has done with its files since the previous call.
     pub(crate) fn take_traffic(&self) -> Traffic {
-        self.nodes[0].disk.take_traffic()
+        self.nodes[0].driver.storage.take_traffic()
     }
 
     fn next_ticket(&mut self) -> Ticket {

@@ -3,8 +3,9 @@
 use raft_kv_log::wal::snapshot::Encoder;
 use raft_kv_log::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Snapshot, Wal};
 use raft_kv_protocol::id::ClusterId;
+use raft_kv_replica::Config;
+use raft_kv_replica::in_memory::Storage;
 use raft_kv_replica::storage::StorageInput;
-use raft_kv_replica::{Config, Input};
 use raft_kv_store::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_store::files::{Directory, FileId, FileKind, SharedFile};
 use std::collections::BTreeMap;
@@ -66,18 +67,6 @@ impl Disk {
         std::mem::take(&mut self.traffic.get())
     }
 
-    /// Executes a write, and passes its results to `report`.
-    pub(crate) fn write(&mut self, mut write: DiskWrite, mut report: impl FnMut(Input)) {
-        // A real node writes a checkpoint outside the log, and logs it when it is complete.
-        let snapshot = write.snapshot.take();
-        let ops = self.wal.append(&write);
-        self.append_to_log(ops);
-        report(Input::Persisted(write.seq));
-        if let Some(snapshot) = snapshot {
-            report(Input::Storage(self.write_checkpoint(*snapshot)));
-        }
-    }
-
     fn append_to_log(&mut self, ops: Vec<Op>) {
         for op in ops {
             match op {
@@ -93,7 +82,20 @@ impl Disk {
         self.wal.on_synced();
     }
 
-    fn write_checkpoint(&mut self, mut snapshot: Snapshot) -> StorageInput {
+    fn new_file(&self, content: Vec<u8>) -> Arc<File> {
+        self.traffic.get().written_bytes += content.len() as u64;
+        Arc::new(File { content, traffic: self.traffic.clone() })
+    }
+}
+
+impl Storage for Disk {
+    fn write(&mut self, write: DiskWrite) {
+        // A real node writes a checkpoint outside the log, and logs it when it is complete.
+        let ops = self.wal.append(&DiskWrite { snapshot: None, ..write });
+        self.append_to_log(ops);
+    }
+
+    fn checkpoint(&mut self, mut snapshot: Snapshot) -> StorageInput {
         snapshot.store.write_files(self, u64::MAX).expect("the disk has space");
         let files = snapshot.store.files();
         let meta = snapshot.meta.clone();
@@ -114,11 +116,6 @@ impl Disk {
         let ops = self.wal.append_stored_snapshot(meta);
         self.append_to_log(ops);
         StorageInput::CheckpointCommitted { files, first_segment: 0 }
-    }
-
-    fn new_file(&self, content: Vec<u8>) -> Arc<File> {
-        self.traffic.get().written_bytes += content.len() as u64;
-        Arc::new(File { content, traffic: self.traffic.clone() })
     }
 }
 

@@ -7,6 +7,7 @@ use raft_kv_protocol::config::{Limits, ValueLimits};
 use raft_kv_protocol::id::{Index, NodeId, Ticket};
 use raft_kv_protocol::request::Response;
 use raft_kv_protocol::time::Instant;
+use raft_kv_replica::in_memory::Driver;
 use raft_kv_replica::storage::{DiskSpace, StorageInput, StorageTask, Volume};
 use raft_kv_replica::{Effects, Envelope, Input, Replica};
 use raft_kv_store::Unlimited;
@@ -68,7 +69,7 @@ impl Scale {
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) replica: Replica,
-    pub(crate) disk: Disk,
+    pub(crate) driver: Driver<Disk>,
 }
 
 /// What a node sends to its peers and its clients.
@@ -105,34 +106,22 @@ impl Node {
         let volume = Volume { total_bytes: DISK_BYTES, free_bytes: DISK_BYTES };
         let space = DiskSpace::empty(volume);
         replica.step(now, StorageInput::Space(space).into());
-        Self { replica, disk }
+        Self { replica, driver: Driver::new(disk) }
     }
 
     /// Takes the replica's effects once. Executes those that a real node leaves to its disk and its
     /// other threads, and returns the rest.
     pub(crate) fn run(&mut self, now: Instant) -> Output {
-        let Self { replica, disk } = self;
+        let Self { replica, driver } = self;
         if replica.deadline() <= now {
             replica.step(now, Input::Wake);
         }
-        // Every field is named, so that a new kind of work cannot escape the counts.
-        let Effects {
-            write,
-            load,
-            send,
-            reply,
-            watch,
-            jobs,
-            cancelled,
-            storage,
-            fetches,
-            events,
-            dropped,
-            recall,
-        } = replica.effects_within(now, &mut Unlimited);
-        drop((events, dropped, recall));
-        assert!(load.is_none() && fetches.is_empty(), "no follower falls behind");
-        assert!(cancelled.is_empty(), "no client leaves");
+        let mut effects = replica.effects_within(now, &mut Unlimited);
+        let has_results = effects.write.is_some() || !effects.jobs.is_empty();
+        driver.accept(&mut effects);
+        assert!(!driver.must_load && driver.fetches.is_empty(), "no follower falls behind");
+        let Effects { send, reply, watch, cancelled, storage, stop, .. } = effects;
+        assert!(cancelled.is_empty() && stop.is_none(), "no client leaves, and no node stops");
         let is_free = |task: &StorageTask| {
             matches!(task, StorageTask::ReleaseUndo { .. } | StorageTask::KeepReserve(_))
         };
@@ -140,13 +129,7 @@ impl Node {
             storage.iter().all(is_free),
             "checkpoints are committed at once, and nothing is purged"
         );
-        let has_results = write.is_some() || !jobs.is_empty();
-        for job in jobs {
-            replica.step(now, Input::JobDone(job.run()));
-        }
-        if let Some(write) = write {
-            disk.write(write, |result| replica.step(now, result));
-        }
+        driver.finish(|result| replica.step(now, result));
         Output { messages: send, responses: reply, watch_responses: watch, has_results }
     }
 }

@@ -103,6 +103,8 @@
 
 mod collector;
 pub mod fencing;
+#[doc(hidden)]
+pub mod in_memory;
 pub mod link;
 mod replica;
 pub mod startup;

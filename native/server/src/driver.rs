@@ -47,7 +47,7 @@ use raft_kv_disk::startup::recovery::{RecoveryError, StoredState, unsupported_er
 use raft_kv_disk::transfer::backup::StateClone;
 use raft_kv_net::clock::{Clock, wall_time};
 use raft_kv_net::password::random_bytes;
-use raft_kv_protocol::api::{AuthInfo, KeyChange, Secret, WatchRequest};
+use raft_kv_protocol::api::{AuthInfo, Secret, WatchRequest};
 use raft_kv_protocol::error::{ConfChangeError, Error, Limit};
 use raft_kv_protocol::id::{Incarnation, Revision, Ticket};
 use raft_kv_protocol::request::{Reply, Resources};

@@ -3,17 +3,15 @@
 use crate::disk::{Append, Disk};
 use crate::sometimes::Sometimes;
 use raft_kv_consensus::{Configuration, HardState, Member, SnapshotMeta};
-use raft_kv_log::wal::{DiskWrite, Owner, Snapshot, snapshot};
+use raft_kv_log::wal::{DiskWrite, Owner, Snapshot};
 use raft_kv_protocol::announcement::{Intent, Standing, Succession};
 use raft_kv_protocol::api::{Bump, CLUSTER_VERSION_MAX};
-use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::{ClusterId, EntryId, Incarnation, NodeId};
 use raft_kv_protocol::time::{Instant, UnixTime};
 use raft_kv_replica::fencing::Fence;
+use raft_kv_replica::in_memory::Driver;
 use raft_kv_replica::startup::{self, Content, Decision, Flags, Halt};
-use raft_kv_replica::storage::{CloneHolder, StorageInput};
-use raft_kv_replica::{Config, Effects, Fetch, Fetched, Input, Recall, Replica};
-use std::collections::BTreeMap;
+use raft_kv_replica::{Config, Effects, Input, Recall, Replica};
 use std::time::Duration;
 
 const SEGMENT_BYTES: u64 = 64 << 10;
@@ -70,8 +68,8 @@ pub(super) struct Process {
     pub(super) last_round: Instant,
     /// The last other cluster whose member has dialed it.
     pub(super) dialed_by: Option<ClusterId>,
-    /// The encoded snapshots that followers are receiving.
-    spools: BTreeMap<EntryId, Bytes>,
+    /// Serves the snapshots that followers are receiving.
+    driver: Driver<()>,
 }
 
 #[derive(Debug, Default)]
@@ -186,9 +184,9 @@ impl Machine {
         }
         let markers = startup::Directory { is_doubted: false, ..directory.markers.clone() };
         let fence = Fence::new(flags, markers);
-        let spools = BTreeMap::new();
+        let driver = Driver::default();
         self.process =
-            Some(Process { replica, fence, started, last_round: now, dialed_by: None, spools });
+            Some(Process { replica, fence, started, last_round: now, dialed_by: None, driver });
     }
 
     /// Lets the node work until it is idle. Returns its messages, replies and events.
@@ -211,7 +209,12 @@ impl Machine {
                 inputs.push(Input::SnapshotLoaded(Box::new(snapshot)));
             }
             inputs.extend(effects.jobs.into_iter().map(|job| Input::JobDone(job.run())));
-            inputs.extend(effects.fetches.into_iter().filter_map(|fetch| process.fetch(fetch)));
+            inputs.extend(
+                effects
+                    .fetches
+                    .into_iter()
+                    .filter_map(|fetch| process.driver.fetch(fetch, usize::MAX)),
+            );
             if let Some(recall) = effects.recall {
                 directory.recall = *recall;
             }
@@ -256,22 +259,5 @@ impl Process {
     /// The incarnation of its cluster, once that has formed.
     pub(super) fn cluster(&self) -> Incarnation {
         self.replica.raft().inspect().cluster_incarnation()
-    }
-
-    fn fetch(&mut self, fetch: Fetch) -> Option<Input> {
-        Some(match fetch {
-            Fetch::Entries(read) => Input::Fetched(Fetched::Entries(read, Vec::new())),
-            Fetch::Spool(spooled) => {
-                let last = spooled.meta.last;
-                self.spools.insert(last, snapshot::encode(&spooled.meta, &spooled.store).into());
-                StorageInput::CloneReleased(CloneHolder::Transfer(last)).into()
-            }
-            Fetch::Discard(last) => return self.spools.remove(&last).and(None),
-            Fetch::Chunk(request) => {
-                let rest = self.spools.get(&request.last)?.get(request.offset as usize..)?;
-                let data = Bytes::copy_from_slice(rest);
-                Input::Fetched(Fetched::Chunk { request, data, done: true })
-            }
-        })
     }
 }

@@ -18,6 +18,7 @@ use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Incarnation, NodeId, Ticket};
 use raft_kv_protocol::request::{Reply, Request};
 use raft_kv_protocol::time::{Instant, UnixTime};
+use raft_kv_replica::in_memory::{self, Storage};
 use raft_kv_replica::storage::{DiskCapacity, StorageInput};
 use raft_kv_replica::{Config, Input, Replica};
 use raft_kv_store::Store;
@@ -39,7 +40,7 @@ pub(super) struct Driver<'a> {
     pub(super) requests: u64,
     config: Config,
     undo: UndoDisk,
-    values: ValueFiles,
+    driver: in_memory::Driver<ValueFiles>,
     capacity_bytes: u64,
     quota_bytes: Option<u64>,
     cluster_version_max: u32,
@@ -84,7 +85,7 @@ impl<'a> Driver<'a> {
             now: Instant(0),
             requests: 0,
             undo: UndoDisk::new(config.seed, incarnation),
-            values: ValueFiles::default(),
+            driver: in_memory::Driver::default(),
             config,
             capacity_bytes: if random.chance(300_000) { tight } else { ROOMY_BYTES },
             quota_bytes: random.chance(150_000).then_some(tight / 8),
@@ -139,17 +140,21 @@ impl<'a> Driver<'a> {
             snapshot::encode(&meta, &store)
         } else {
             let mut checkpoint = Snapshot { meta: meta.clone(), store: store.clone() };
-            checkpoint.store.write_files(&mut self.values, u64::MAX).expect("the disk has space");
+            checkpoint
+                .store
+                .write_files(&mut self.driver.storage, u64::MAX)
+                .expect("the disk has space");
             let chunk = snapshot::Encoder::local(checkpoint, usize::MAX).chunk(0);
             chunk.ok().flatten().expect("a local snapshot reads no value").0
         };
         let decoded = decoder.push(&bytes);
-        let mut loaded =
-            decoded.and_then(|()| decoder.finish_in(&self.values, &|| true)).map_err(|error| {
-                let facts = format!("the snapshot of entry {} cannot be read: {error}", meta.last);
-                CheckFailure { property: Property::Restore, facts }
-            })?;
-        loaded.store.values_mut().spill(&mut self.values).expect("the disk has space");
+        let mut loaded = decoded
+            .and_then(|()| decoder.finish_in(&self.driver.storage, &|| true))
+            .map_err(|error| {
+            let facts = format!("the snapshot of entry {} cannot be read: {error}", meta.last);
+            CheckFailure { property: Property::Restore, facts }
+        })?;
+        loaded.store.values_mut().spill(&mut self.driver.storage).expect("the disk has space");
         self.checker.on_snapshot_read(NODE, meta.last.index, &loaded.store)?;
         let summary = |it: &Store| {
             (it.state_hash(0), it.footprint().used_bytes(), it.footprint().logical_bytes())
@@ -247,18 +252,12 @@ impl<'a> Driver<'a> {
             if let Some((_, response)) = effects.reply.pop() {
                 self.last_reply = response.ok();
             }
-            let results = effects.jobs.into_iter().map(|job| Input::JobDone(job.run()));
-            let mut inputs = Vec::from_iter(results);
-            if let Some(write) = effects.write {
+            if let Some(write) = &effects.write {
                 self.checker.on_sync(NODE, write.seq)?;
-                inputs.push(Input::Persisted(write.seq));
-                if let Some(Snapshot { mut store, .. }) = write.snapshot.map(|snapshot| *snapshot) {
-                    store.write_files(&mut self.values, u64::MAX).expect("the disk has space");
-                    let files = store.files();
-                    inputs
-                        .push(StorageInput::CheckpointCommitted { files, first_segment: 0 }.into());
-                }
             }
+            let mut inputs = Vec::new();
+            self.driver.accept(&mut effects);
+            self.driver.finish(|result| inputs.push(result));
             inputs.extend((self.replica.deadline() <= self.now).then_some(Input::Wake));
             if inputs.is_empty() {
                 return Ok(());
@@ -267,5 +266,12 @@ impl<'a> Driver<'a> {
         }
         let facts = format!("livelock: {STEPS_MAX} steps without time advancing");
         Err(CheckFailure { property: Property::Liveness, facts })
+    }
+}
+
+impl Storage for ValueFiles {
+    fn checkpoint(&mut self, Snapshot { mut store, .. }: Snapshot) -> StorageInput {
+        store.write_files(self, u64::MAX).expect("the disk has space");
+        StorageInput::CheckpointCommitted { files: store.files(), first_segment: 0 }
     }
 }

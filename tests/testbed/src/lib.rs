@@ -5,37 +5,27 @@
 
 pub mod sweep;
 
-use raft_kv_consensus::{Durable, Entry, Member};
-use raft_kv_log::wal::{DiskWrite, LogRange, Snapshot, snapshot};
+use raft_kv_consensus::{Durable, Member};
 use raft_kv_protocol::api::Caller;
-use raft_kv_protocol::bytes::Bytes;
-use raft_kv_protocol::id::{EntryId, Incarnation, NodeId, Ticket, WriteSeq};
+use raft_kv_protocol::id::{Incarnation, NodeId, Ticket, WriteSeq};
 use raft_kv_protocol::request::Request;
 use raft_kv_protocol::time::Instant;
-use raft_kv_replica::storage::{CloneHolder, StorageInput};
-use raft_kv_replica::{Config, Envelope, Fetch, Fetched, Input, Replica};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use raft_kv_replica::in_memory::{Driver, Storage};
+use raft_kv_replica::{Config, Envelope, Fetch, Input, Replica};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// A node's disk. The default is an empty one, and `()` is one that keeps nothing.
-pub trait Storage: Default {
+/// A disk from which a node can restart. The default is an empty one, and `()` keeps nothing.
+pub trait Durability: Storage + Default {
     /// Prepares for the writes of a process that is starting.
     fn open(&mut self, _config: &Config) {}
 
-    /// Makes a write durable.
-    fn write(&mut self, _write: DiskWrite) {}
-
-    /// What a node would recover.
-    fn read(&self) -> (Durable, Option<Snapshot>) {
-        Default::default()
-    }
-
-    /// Reads old entries, up to the first that the disk does not have.
-    fn read_log(&mut self, _range: LogRange) -> Vec<Entry> {
-        Vec::new()
+    /// What a node would recover, apart from the snapshot's content.
+    fn recover(&self) -> Durable {
+        Durable::default()
     }
 }
 
-impl Storage for () {}
+impl Durability for () {}
 
 /// The nodes, the network and the clock.
 #[derive(Debug, Default)]
@@ -58,12 +48,8 @@ pub struct Node<S> {
     pub config: Config,
     /// `None` while the node is down.
     pub replica: Option<Replica>,
-    /// What survives a crash.
-    pub storage: S,
-    /// Writes that are not yet durable, oldest first.
-    pub unsynced: VecDeque<DiskWrite>,
-    /// The encoded snapshots that followers are receiving.
-    pub spools: BTreeMap<EntryId, Vec<u8>>,
+    /// Its disk, and the work that waits for that.
+    pub driver: Driver<S>,
 }
 
 /// The member `id`, with its default address and first incarnation.
@@ -80,11 +66,10 @@ pub fn config(id: NodeId, size: u64, knows_incarnations: bool) -> Config {
     Config::new(id, Incarnation(id.0), members.collect(), id.0)
 }
 
-impl<S: Storage> Testbed<S> {
+impl<S: Durability> Testbed<S> {
     /// Starts a node with an empty disk. It replaces any node with the same ID.
     pub fn add(&mut self, config: Config) {
-        let (storage, unsynced, spools) = Default::default();
-        let mut node = Node { config, replica: None, storage, unsynced, spools };
+        let mut node = Node { config, replica: None, driver: Driver::default() };
         node.start(self.now);
         self.nodes.insert(node.config.id, node);
     }
@@ -125,14 +110,13 @@ impl<S: Storage> Testbed<S> {
     }
 }
 
-impl<S: Storage> Node<S> {
+impl<S: Durability> Node<S> {
     /// Starts a new process from the disk, without [loading](Node::load) the snapshot. The unsynced
     /// writes of the previous one are lost.
     pub fn start(&mut self, now: Instant) {
-        self.unsynced.clear();
-        self.spools.clear();
-        self.storage.open(&self.config);
-        let replica = Replica::restore(self.config.clone(), self.storage.read().0, now);
+        self.driver.crash();
+        self.driver.storage.open(&self.config);
+        let replica = Replica::restore(self.config.clone(), self.driver.storage.recover(), now);
         self.replica = Some(replica.expect("the settings and the disk are valid"));
     }
 
@@ -143,46 +127,26 @@ impl<S: Storage> Node<S> {
 
     /// Loads the snapshot on disk. Returns whether there is one.
     pub fn load(&mut self, now: Instant) -> bool {
-        let input = self.storage.read().1.map(Box::new).map(Input::SnapshotLoaded);
+        let input = self.driver.storage.load().map(Box::new).map(Input::SnapshotLoaded);
         input.map(|input| self.running().step(now, input)).is_some()
     }
 
     /// Runs a fetch, and tells the replica its result at once.
     pub fn fetch(&mut self, now: Instant, fetch: Fetch) {
-        let fetched = match fetch {
-            Fetch::Entries(read) => Fetched::Entries(read, self.storage.read_log(read.range)),
-            Fetch::Spool(spooled) => {
-                let last = spooled.meta.last;
-                self.spools.insert(last, snapshot::encode(&spooled.meta, &spooled.store));
-                let released = StorageInput::CloneReleased(CloneHolder::Transfer(last));
-                return self.running().step(now, released.into());
-            }
-            Fetch::Discard(last) => return drop(self.spools.remove(&last)),
-            Fetch::Chunk(request) => {
-                let offset = usize::try_from(request.offset).unwrap_or(usize::MAX);
-                let rest = self.spools[&request.last].get(offset..).unwrap_or_default();
-                let data = &rest[..rest.len().min(self.config.limits.snapshot_chunk_bytes)];
-                let (data, done) = (Bytes::copy_from_slice(data), data.len() == rest.len());
-                Fetched::Chunk { request, data, done }
-            }
-        };
-        self.running().step(now, Input::Fetched(fetched));
+        if let Some(result) = self.driver.fetch(fetch, self.config.limits.snapshot_chunk_bytes) {
+            self.running().step(now, result);
+        }
     }
 
     /// Makes up to `count` of the oldest writes durable, and returns the last of them. The replica
     /// is told only of the checkpoints among them.
     pub fn sync(&mut self, count: usize) -> Option<WriteSeq> {
-        let mut last = None;
-        for write in self.unsynced.drain(..count.min(self.unsynced.len())) {
-            last = Some(write.seq);
-            let files = write.snapshot.as_ref().map(|taken| taken.store.files());
-            self.storage.write(write);
-            if let (Some(files), Some(replica)) = (files, &mut self.replica) {
-                // A replica's time never goes back, so this leaves it as it is.
-                let committed = StorageInput::CheckpointCommitted { files, first_segment: 0 };
-                replica.step(Instant(0), committed.into());
-            }
-        }
+        let last = self.driver.sync(count);
+        // A replica's time never goes back, so this leaves it as it is.
+        let replica = &mut self.replica;
+        self.driver.finish_checkpoints(|report| {
+            replica.iter_mut().for_each(|replica| replica.step(Instant(0), report.clone()));
+        });
         last
     }
 

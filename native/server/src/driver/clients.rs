@@ -5,7 +5,7 @@ use crate::budget::{Account, Charge, MemoryBudget};
 use crate::driver::instruments::RequestKind;
 use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink};
 use hashbrown::HashMap;
-use raft_kv_protocol::api::{KeyChange, Read, WatchEvent, WatchResponse, Write};
+use raft_kv_protocol::api::{Read, WatchEvent, WatchResponse, Write};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
 use raft_kv_protocol::request::{Request, Response};

@@ -1,10 +1,11 @@
 use super::*;
-use crate::replica::storage::{CloneHolder, StorageInput};
-use crate::replica::{Config, Effects, Envelope, Fetch, Fetched, Input, PeerBody, Recall, Replica};
+use crate::in_memory::{Driver, Storage};
+use crate::replica::{Config, Envelope, Input, PeerBody, Replica};
 use StateCheckResult::{Diverged, NoMajority, Unverified, Verified};
 use raft_kv_consensus::{Durable, Member};
-use raft_kv_log::wal::snapshot;
+use raft_kv_log::wal::{DiskWrite, Snapshot, snapshot};
 use raft_kv_protocol::api::{CLUSTER_VERSION_MAX, Caller, Command, Condition, Read, Write};
+use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::{Limits, Timing};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
@@ -23,12 +24,25 @@ struct Cluster {
     jobs: usize,
     /// The nodes that neither run nor get messages.
     down: Vec<usize>,
-    /// The nodes whose jobs wait, and those jobs.
+    /// The nodes whose jobs wait.
     slow: Vec<usize>,
-    waiting_jobs: Vec<(usize, Job)>,
-    /// The latest snapshot that each node has spooled or received, and what it recalls.
-    files: BTreeMap<usize, Vec<u8>>,
-    recalls: BTreeMap<usize, Recall>,
+    drivers: BTreeMap<usize, Driver<Received>>,
+}
+
+/// The latest snapshot that a node has received.
+#[derive(Default)]
+struct Received(Bytes);
+
+impl Storage for Received {
+    fn write(&mut self, mut write: DiskWrite) {
+        if let Some((_, whole)) = write.received.pop() {
+            self.0 = whole;
+        }
+    }
+
+    fn load(&self) -> Option<Snapshot> {
+        Some(snapshot::decode(&self.0).unwrap())
+    }
 }
 
 fn start(id: u64, incarnation: u64, size: u64, now: Instant) -> Replica {
@@ -72,44 +86,25 @@ impl Cluster {
                     self.take_effects(index);
                 }
             }
-            let jobs = self.waiting_jobs.extract_if(.., |(node, _)| !self.slow.contains(node));
-            self.inputs.extend(jobs.map(|(node, job)| (node, Input::JobDone(job.run()))));
+            for (node, driver) in &mut self.drivers {
+                let is_slow = self.slow.contains(node);
+                driver.run_jobs(|_| !is_slow, |result| self.inputs.push((*node, result)));
+            }
         }
     }
 
     fn take_effects(&mut self, index: usize) {
         self.nodes[index].step(self.now, Input::Wake);
-        let Effects { write, load, send, jobs, fetches, recall, .. } = self.nodes[index].effects();
-        let file = self.files.entry(index).or_default();
-        let mut inputs = Vec::new();
-        if let Some(write) = write {
-            if let Some((_, whole)) = write.received.last() {
-                *file = whole.to_vec();
-            }
-            if let Some(files) = write.snapshot.map(|snapshot| snapshot.store.files()) {
-                inputs.push(StorageInput::CheckpointCommitted { files, first_segment: 0 }.into());
-            }
-            inputs.push(Input::Persisted(write.seq));
-        }
-        inputs.extend(load.map(|_| Input::SnapshotLoaded(snapshot::decode(file).unwrap().into())));
-        for fetch in fetches {
-            match fetch {
-                Fetch::Spool(spooled) => {
-                    *file = snapshot::encode(&spooled.meta, &spooled.store);
-                    let holder = CloneHolder::Transfer(spooled.meta.last);
-                    inputs.push(StorageInput::CloneReleased(holder).into());
-                }
-                Fetch::Chunk(request) => {
-                    let data = file.clone().into();
-                    inputs.push(Input::Fetched(Fetched::Chunk { request, data, done: true }));
-                }
-                Fetch::Entries(_) | Fetch::Discard(_) => {}
-            }
-        }
-        self.jobs += jobs.len();
-        self.waiting_jobs.extend(jobs.into_iter().map(|job| (index, job)));
-        self.recalls.extend(recall.map(|recall| (index, *recall)));
-        self.inputs.extend(inputs.into_iter().map(|input| (index, input)));
+        let (mut effects, driver) =
+            (self.nodes[index].effects(), self.drivers.entry(index).or_default());
+        self.jobs += effects.jobs.len();
+        driver.accept(&mut effects);
+        let mut report = |result| self.inputs.push((index, result));
+        let synced = driver.sync(1);
+        driver.finish_checkpoints(&mut report);
+        synced.map(Input::Persisted).into_iter().for_each(&mut report);
+        driver.finish_reads(usize::MAX, report);
+        let send = effects.send;
         self.inputs.extend(
             send.into_iter().map(|envelope| (envelope.to.0 as usize - 1, Input::Peer(envelope))),
         );
@@ -141,7 +136,7 @@ impl Cluster {
 
     /// The node whose snapshot `node` has stored as its store's source.
     fn source(&self, node: usize) -> Option<usize> {
-        self.recalls[&node].copied_from.map(|source| source.0 as usize - 1)
+        self.drivers[&node].recall.copied_from.map(|source| source.0 as usize - 1)
     }
 
     /// Changes a node's store behind the log's back.

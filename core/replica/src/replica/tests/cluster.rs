@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_types, reason = "a test corrupts the files that a store shares")]
 
 use super::*;
+use crate::in_memory::{self, Driver};
 use raft_kv_protocol::api::{Compare, KeyRange, Op, Put, Relation, Target, Txn, Watch, WatchEvent};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::ValueLimits;
@@ -23,6 +24,10 @@ pub(super) struct Disk {
     corrupted: Arc<Mutex<BTreeSet<u64>>>,
     /// The total length of the reads so far.
     read_bytes: Arc<Mutex<usize>>,
+    /// Whether a checkpoint has no room for a rewrite.
+    pub(super) lacks_room: bool,
+    /// Whether each checkpoint is given up.
+    pub(super) skips_checkpoints: bool,
 }
 
 struct File {
@@ -68,21 +73,26 @@ impl Directory for Disk {
     }
 }
 
+impl in_memory::Storage for Disk {
+    fn checkpoint(&mut self, mut snapshot: Snapshot) -> StorageInput {
+        if self.skips_checkpoints {
+            return StorageInput::CheckpointSkipped;
+        }
+        let free_bytes = if self.lacks_room { 0 } else { u64::MAX };
+        snapshot.store.write_files(self, free_bytes).unwrap();
+        StorageInput::CheckpointCommitted { files: snapshot.store.files(), first_segment: 1 }
+    }
+}
+
 /// Nodes without a cache. Each value has a file of its own. Node 0 leads.
 #[derive(Default)]
 pub(super) struct Cluster {
-    pub(super) nodes: Vec<(Replica, Disk)>,
+    pub(super) nodes: Vec<(Replica, Driver<Disk>)>,
     pub(super) inputs: Vec<(usize, Input)>,
     pub(super) now: Instant,
-    /// The kind of job that does not run, and those jobs.
+    /// The kind of job that does not run.
     pub(super) held_kind: Option<JobKind>,
-    pub(super) held_jobs: Vec<(usize, Job)>,
-    /// Whether the checkpoints have no room for a rewrite.
-    pub(super) lacks_room: bool,
-    /// Whether the driver gives up each checkpoint.
-    pub(super) skips_checkpoints: bool,
     pub(super) holds_checkpoints: bool,
-    pub(super) held_checkpoints: Vec<(usize, Box<Snapshot>)>,
     /// The nodes on which no job ends, and those on which no checkpoint does.
     pub(super) hung_reads: Vec<usize>,
     pub(super) hung_checkpoints: Vec<usize>,
@@ -133,7 +143,7 @@ impl Cluster {
                 ..ValueLimits::default()
             };
             let start = Instant(if id == 1 { 0 } else { 1_000_000 });
-            (Replica::restore(config, Durable::default(), start).unwrap(), Disk::default())
+            (Replica::restore(config, Durable::default(), start).unwrap(), Driver::default())
         };
         let mut cluster = Self {
             nodes: (1..=size).map(node).collect(),
@@ -163,51 +173,38 @@ impl Cluster {
             (0..self.nodes.len())
                 .filter(|node| Some(*node) != down)
                 .for_each(|node| self.take_effects(node));
-            let can_run = |(node, job): &mut (usize, Job)| {
-                Some(job.kind()) != self.held_kind && !self.hung_reads.contains(node)
-            };
-            for (node, job) in self.held_jobs.extract_if(.., can_run) {
-                self.inputs.push((node, Input::JobDone(job.run())));
-            }
-            for node in 0..self.nodes.len() {
-                let is_reading = self.hung_reads.contains(&node)
-                    && self.held_jobs.iter().any(|(owner, _)| *owner == node);
+            for (node, (_, driver)) in self.nodes.iter_mut().enumerate() {
+                let mut report = |input| self.inputs.push((node, input));
+                let is_hung = self.hung_reads.contains(&node);
+                driver.run_jobs(|job| Some(job.kind()) != self.held_kind && !is_hung, &mut report);
                 let number = if self.counts_reads { self.now.0 / micros(STEP) } else { 1 };
-                let oldest = StorageInput::OldestRead(is_reading.then_some(number));
-                self.inputs.push((node, oldest.into()));
-            }
-            let can_end = |(node, _): &mut (usize, _)| {
-                !self.holds_checkpoints && !self.hung_checkpoints.contains(node)
-            };
-            for (node, mut snapshot) in self.held_checkpoints.extract_if(.., can_end) {
-                if self.skips_checkpoints {
-                    self.inputs.push((node, StorageInput::CheckpointSkipped.into()));
-                    continue;
+                let is_reading = is_hung && !driver.jobs.is_empty();
+                report(StorageInput::OldestRead(is_reading.then_some(number)).into());
+                if !self.holds_checkpoints && !self.hung_checkpoints.contains(&node) {
+                    driver.finish_checkpoints(report);
                 }
-                let free_bytes = if self.lacks_room { 0 } else { u64::MAX };
-                snapshot.store.write_files(&mut self.nodes[node].1, free_bytes).unwrap();
-                let files = snapshot.store.files();
-                let committed = StorageInput::CheckpointCommitted { files, first_segment: 1 };
-                self.inputs.push((node, committed.into()));
             }
         }
     }
 
     fn take_effects(&mut self, index: usize) {
-        let node = &mut self.nodes[index].0;
+        let (node, driver) = &mut self.nodes[index];
         node.step(self.now, Input::Wake);
-        let Effects { write, send, jobs, cancelled, reply, watch, .. } = node.effects();
+        let mut effects = node.effects();
+        driver.accept(&mut effects);
+        let Effects { send, cancelled, reply, watch, .. } = effects;
         self.cancelled.extend(cancelled);
-        if let Some(write) = write {
-            self.inputs.push((index, Input::Persisted(write.seq)));
-            self.held_checkpoints.extend(write.snapshot.map(|snapshot| (index, snapshot)));
-        }
-        self.held_jobs.extend(jobs.into_iter().map(|job| (index, job)));
+        self.inputs.extend(driver.sync(1).map(|seq| (index, Input::Persisted(seq))));
         self.inputs.extend(
             send.into_iter().map(|envelope| (envelope.to.0 as usize - 1, Input::Peer(envelope))),
         );
         self.replies.extend(reply);
         self.events.extend(watch.into_iter().map(|(_, response)| response.event));
+    }
+
+    /// The driver of node 0.
+    pub(super) fn driver(&mut self) -> &mut Driver<Disk> {
+        &mut self.nodes[0].1
     }
 
     pub(super) fn submit(&mut self, node: usize, request: impl Into<Request>) -> Ticket {
@@ -253,12 +250,12 @@ impl Cluster {
     }
 
     pub(super) fn corrupt(&mut self, node: usize, file: u64) {
-        self.nodes[node].1.corrupted.lock().unwrap().insert(file);
+        self.nodes[node].1.storage.corrupted.lock().unwrap().insert(file);
     }
 
     /// How many bytes node 0 has read from its files since the last call.
     pub(super) fn take_read_bytes(&mut self) -> usize {
-        std::mem::take(&mut self.nodes[0].1.read_bytes.lock().unwrap())
+        std::mem::take(&mut self.nodes[0].1.storage.read_bytes.lock().unwrap())
     }
 
     /// The position of the node that leads.

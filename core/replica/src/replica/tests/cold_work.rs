@@ -105,7 +105,7 @@ fn job_reads_nothing_more_once_its_client_has_gone() {
     cluster.run(STEP * 4);
     cluster.inputs.push((0, Input::Release(ticket)));
     cluster.run(STEP);
-    let (_, job) = cluster.held_jobs.pop().unwrap();
+    let job = cluster.driver().jobs.pop_back().unwrap();
     assert_eq!(cluster.cancelled, [job.ticket().unwrap()]);
 
     let flag = CancelFlag::default();
@@ -153,11 +153,11 @@ fn cold_reads_of_one_tenant_leave_a_job_for_another() {
         cluster.submit(0, Read::get("a".into()));
         cluster.run(STEP * 2);
     }
-    assert_eq!(cluster.held_jobs.len(), 2);
+    assert_eq!(cluster.driver().jobs.len(), 2);
     cluster.flow = OTHER_TENANT;
     let ticket = cluster.submit(0, Read::get("b".into()));
     cluster.run(STEP * 2);
-    let (_, job) = cluster.held_jobs.remove(2);
+    let job = cluster.driver().jobs.remove(2).unwrap();
     cluster.inputs.push((0, Input::JobDone(job.run())));
     cluster.run(STEP * 2);
     assert!(cluster.reply(ticket).unwrap().is_ok());

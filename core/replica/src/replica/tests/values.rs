@@ -89,7 +89,7 @@ fn checkpoint_that_ends_while_a_job_applies_is_not_lost() {
     cluster.inputs.push((0, Input::Snapshot));
     cluster.submit(0, compare("a", "a"));
     cluster.run(STEP * 8);
-    assert_eq!((cluster.held_jobs.len(), cluster.held_checkpoints.len()), (1, 1));
+    assert_eq!((cluster.driver().jobs.len(), cluster.driver().checkpoints.len()), (1, 1));
     cluster.holds_checkpoints = false;
     cluster.run(STEP * 4);
     cluster.held_kind = None;
@@ -141,7 +141,7 @@ fn newer_checkpoint_replaces_one_that_is_retried_without_a_pause() {
     cluster.inputs.push((0, Input::Snapshot));
     cluster.run(STEP * 2);
     fail_checkpoint_while_deleting(&mut cluster);
-    let (_, newest) = cluster.held_checkpoints.last().unwrap();
+    let newest = cluster.nodes[0].1.checkpoints.back().unwrap();
     assert_eq!(newest.store.len(), 2 + 6 - 1);
 }
 
@@ -244,19 +244,21 @@ fn repair_does_not_wait_for_a_member_that_is_down() {
 
 #[test]
 fn idle_node_rewrites_a_repaired_file_once_its_disk_has_room() {
-    let mut cluster = Cluster { lacks_room: true, ..Cluster::new(3) };
+    let mut cluster = Cluster::new(3);
+    cluster.nodes.iter_mut().for_each(|(_, driver)| driver.storage.lacks_room = true);
     lose_both_values(&mut cluster, 0);
     cluster.run(SECOND * 2);
     assert_eq!(cluster.corrupt_files(0), 2);
 
-    cluster.lacks_room = false;
+    cluster.nodes.iter_mut().for_each(|(_, driver)| driver.storage.lacks_room = false);
     cluster.run(SECOND * 10);
     assert_repaired(&mut cluster, 0);
 }
 
 #[test]
 fn idle_node_repeats_the_skipped_checkpoint_that_replaces_its_corrupt_journal() {
-    let mut cluster = Cluster { skips_checkpoints: true, ..Cluster::new(1) };
+    let mut cluster = Cluster::new(1);
+    cluster.driver().storage.skips_checkpoints = true;
     let has_corrupt_journal =
         |cluster: &Cluster| cluster.nodes[0].0.store_status().values.has_corrupt_journal;
     let (newest, _) = cluster.nodes[0].0.store().files().journal().last().unwrap();
@@ -265,7 +267,7 @@ fn idle_node_repeats_the_skipped_checkpoint_that_replaces_its_corrupt_journal() 
     cluster.run(SECOND * 90);
     assert!(has_corrupt_journal(&cluster));
 
-    cluster.skips_checkpoints = false;
+    cluster.driver().storage.skips_checkpoints = false;
     cluster.run(SECOND * 11);
     assert!(!has_corrupt_journal(&cluster));
 }
