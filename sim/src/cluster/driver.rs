@@ -100,7 +100,7 @@ impl Sim {
     }
 
     /// Takes the node's effects, passes them to the checker and executes them.
-    pub(super) fn execute_effects(
+    fn execute_effects(
         &mut self,
         index: usize,
         take: fn(&mut Replica, Instant, &mut dyn Accounts) -> Effects,
@@ -196,9 +196,6 @@ impl Sim {
             let snapshot = self.nodes[index].disk.read_snapshot(&meta);
             self.begin_load(index, snapshot.map_err(|error| cannot_load(id, error))?);
             self.schedule_run(index);
-        }
-        for (backup, snapshot) in effects.backups {
-            snapshot.map_or(Ok(()), |snapshot| self.back_up_values(index, backup, &snapshot))?;
         }
         self.trigger_faults(id, &effects.events);
         self.schedule_timer(index);

@@ -165,7 +165,7 @@ impl Sim {
                 Ok(())
             }
             StorageEvent::ColdWork => self.ask_for_cold_work(id),
-            StorageEvent::Backup => self.request_backup(index),
+            StorageEvent::Backup => self.back_up_values(index),
             StorageEvent::MemoryShortage => {
                 node.is_short_of_memory = !node.is_short_of_memory;
                 let room = if node.is_short_of_memory { 0 } else { u64::MAX };

@@ -6,7 +6,6 @@ use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
 use crate::disk::{BadBytes, MISSING, lacks_a_file, with_bad_bytes};
 use crate::sometimes::Point;
-use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
 use raft_kv_protocol::request::Wait;
@@ -93,21 +92,14 @@ impl Sim {
         }
     }
 
-    /// Asks a node for a clone of its state.
-    pub(super) fn request_backup(&mut self, index: usize) -> Check {
-        let Some(replica) = &mut self.nodes[index].replica else { return Ok(()) };
-        replica.step(Instant(0), Input::Backup(Ticket(self.now.0)));
-        self.execute_effects(index, |replica, _, _| replica.urgent_effects())
-    }
-
     /// Reads all values from a clone of a node's state, as a backup does, and reports any
     /// corruption.
-    pub(super) fn back_up_values(
-        &mut self,
-        index: usize,
-        id: Ticket,
-        snapshot: &Snapshot,
-    ) -> Check {
+    pub(super) fn back_up_values(&mut self, index: usize) -> Check {
+        let id = Ticket(self.now.0);
+        let Some(replica) = &mut self.nodes[index].replica else { return Ok(()) };
+        // The values are read now, from the same state that the node's next effects will have.
+        let Some(snapshot) = replica.clone_state() else { return Ok(()) };
+        replica.step(Instant(0), Input::Backup(id));
         self.hold_clone(index, CloneHolder::Backup(id));
         let node = &self.nodes[index];
         let Err(corruption) =
