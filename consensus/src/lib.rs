@@ -9,6 +9,7 @@ mod event;
 mod id;
 mod injected;
 mod log;
+mod margin;
 mod membership;
 mod message;
 mod outbox;
@@ -49,6 +50,7 @@ pub use validation::RestoreError;
 pub mod internal {
     pub use crate::collections::chunked_vec::ChunkedVec;
     pub use crate::collections::queue::Queue;
+    pub use crate::margin::Margin;
     pub use crate::time::micros;
 
     pub mod injected {

@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::event::{Event, StepDownReason};
 use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
 use crate::injected::{Bug, injected};
+use crate::margin::Margin;
 use crate::message::{AppendResult, Body, Entry, Message, Payload};
 use crate::progress::{Mode, Progress};
 use crate::raft::catch_up::EntriesRequest;
@@ -20,10 +21,6 @@ use crate::raft::{Inspection, Raft, Role};
 use crate::time::{ClusterTime, Instant, micros};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// How many times longer than the followers a leader's disk must take before the leader steps down.
-/// Equal disks differ by a small factor, because one write can need several fsyncs.
-const SLOWER_DISK_FACTOR: u32 = 8;
 
 /// A leader's state.
 #[derive(Clone, Debug)]
@@ -149,7 +146,7 @@ impl Raft {
         self.disk_is_stalled()
             && self.commit > self.log.durable()
             && self.commit >= leader.term_start
-            && self.disk_wait() >= leader.commit_latency * SLOWER_DISK_FACTOR
+            && Margin::LOG.is_exceeded(self.disk_wait(), leader.commit_latency, Duration::MAX)
             && self.configuration().has_quorum(|voter| voter != self.id() && self.is_active(voter))
     }
 

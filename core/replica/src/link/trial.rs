@@ -6,7 +6,7 @@
 //! fare no better. A *trial* decides:
 //!
 //! 1. The leader measures how many bytes its links move in one period, which is a second.
-//! 2. It asks the followers to send each other [`SPEEDUP`] times as much padding in one period.
+//! 2. It asks the followers to send each other [several](Margin::NETWORK) times as much padding in one period.
 //! 3. A follower that reaches a quorum without the leader in time has won, and the leader yields to
 //!    it ([`Hint::Outpaced`](raft_kv_consensus::Hint::Outpaced)).
 //!
@@ -15,14 +15,11 @@
 use crate::link::Settings;
 use crate::link::peer::Peer;
 use raft_kv_consensus::Raft;
+use raft_kv_consensus::internal::Margin;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// How much faster a follower must be. Among equals it can be twice as fast, because it has one
-/// recipient fewer than the leader, and a link that has been idle may allow a burst.
-const SPEEDUP: u64 = 8;
 
 /// The least padding of a trial, in pieces.
 const PIECES_MIN: u64 = 32;
@@ -87,7 +84,9 @@ impl Trial {
             return;
         }
         let fastest = moved.values().flatten().copied().max().unwrap_or(0);
-        let bytes = (SPEEDUP * fastest).max(PIECES_MIN * settings.piece_bytes_min as u64);
+        let bytes = Margin::NETWORK
+            .work_to_exceed(fastest)
+            .max(PIECES_MIN * settings.piece_bytes_min as u64);
         for (_, peer) in peers.iter_mut().filter(|(id, _)| moved.contains_key(id)) {
             peer.channel().into_iter().for_each(|channel| channel.request_trial(bytes));
         }

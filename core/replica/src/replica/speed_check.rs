@@ -17,6 +17,7 @@
 use crate::replica::state::State;
 use crate::replica::storage::DiskWaits;
 use raft_kv_consensus::DiskHealth;
+use raft_kv_consensus::internal::Margin;
 use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_protocol::request::Stall;
 use raft_kv_protocol::time::Instant;
@@ -24,12 +25,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How many times as long as a voter a node must take to be slow. Equal machines differ by less.
-const SLOWER_FACTOR: u32 = 4;
-
 /// A node that waits asks this many times within the lag limit, so that a fast voter can show that
-/// it is [`SLOWER_FACTOR`] times as fast.
-const QUESTIONS_PER_LIMIT: u32 = 2 * SLOWER_FACTOR;
+/// it is faster by [`Margin::STORAGE`].
+const QUESTIONS_PER_LIMIT: u32 = 2 * Margin::STORAGE.0;
 
 /// A question about a member's speed, or the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,12 +162,7 @@ impl SpeedCheck {
     fn fastest_voter(&self, state: &State, disk: DiskWaits) -> Option<NodeId> {
         let limit = state.config.timing.lag_limit();
         let long_wait = |since: Instant| Some(state.now - since).filter(|wait| *wait >= limit);
-        // A voter that was away for a minute must not have to wait for three more.
-        let is_much_longer = |own: Duration, theirs: Duration| {
-            own >= theirs
-                .saturating_mul(SLOWER_FACTOR)
-                .min(theirs.saturating_add(limit * SLOWER_FACTOR))
-        };
+        let is_much_longer = |own, theirs| Margin::STORAGE.is_exceeded(own, theirs, limit);
         let reads = self.reads_seen.map_or(0, |(first, latest)| latest.saturating_sub(first));
         let reads = u32::try_from(reads.saturating_add(1)).unwrap_or(u32::MAX);
         let is_faster = |answer: &Answer| {
