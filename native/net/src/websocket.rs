@@ -8,8 +8,8 @@ pub use arrival::{Arrival, Arrivals, next_frame_unless_silent};
 pub use reader::Gate;
 
 use crate::{json, tls};
+use futures_util::SinkExt;
 use futures_util::future::poll_immediate;
-use futures_util::{SinkExt, StreamExt};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::wire::{DecodeError, Frame, VERSION, Welcome, is_handshake, negotiate};
 use reader::Reader;
@@ -250,13 +250,7 @@ pub fn data(
 /// # Errors
 /// As for [`decode`], or the remote side floods the connection with pings.
 pub async fn next_frame(socket: &mut Socket) -> Result<(Frame, Encoding), ConnectionError> {
-    let mut pings = PingLimiter::default();
-    loop {
-        match decode(socket.next().await)? {
-            Some(frame) => return Ok(frame),
-            None => pings.count()?,
-        }
-    }
+    arrival::receive(socket, Duration::MAX).await
 }
 
 /// Reads a node's response to our hello.

@@ -3,7 +3,7 @@
 //! The WebSocket library yields only whole messages. A timeout around it would fail a large message
 //! on a slow link, however often that is repeated.
 
-use super::{ConnectionError, PingLimiter, Socket, decode};
+use super::{ConnectionError, Encoding, PingLimiter, Socket, decode};
 use futures_util::{Stream, StreamExt as _};
 use raft_kv_protocol::wire::Frame;
 use std::future::poll_fn;
@@ -68,13 +68,20 @@ pub async fn next_frame_unless_silent(
     socket: &mut Socket,
     silence_max: Duration,
 ) -> Result<Frame, ConnectionError> {
+    receive(socket, silence_max).await.map(|(frame, _)| frame)
+}
+
+pub(super) async fn receive(
+    socket: &mut Socket,
+    silence_max: Duration,
+) -> Result<(Frame, Encoding), ConnectionError> {
     let (mut arrivals, mut pings) = (Arrivals::of(socket), PingLimiter::default());
     let mut moved_at = Instant::now();
     loop {
         match timeout(silence_max.saturating_sub(moved_at.elapsed()), arrivals.next(socket)).await {
             Ok(Arrival::Progress) => moved_at = Instant::now(),
             Ok(Arrival::Whole(received)) => match decode(received)? {
-                Some((frame, _)) => return Ok(frame),
+                Some(frame) => return Ok(frame),
                 None => pings.count()?,
             },
             Err(_) => return Err(ConnectionError::Closed("timed out".to_owned())),

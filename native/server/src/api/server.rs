@@ -4,15 +4,10 @@
 //! A connection that upgrades to WebSocket moves to the driver's thread, which saves peers and
 //! pipelining clients two thread switches per message.
 
-mod authority;
 mod body;
-mod frame;
 mod gate;
 mod http2;
-mod output;
-mod pacer;
 mod refusals;
-mod resets;
 mod routes;
 mod stream;
 mod upload;
@@ -35,7 +30,7 @@ use axum::body::Body;
 use body::ChargedBody;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, OptionFuture};
-use http2::Http2Filter;
+use http2::Http2;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn;
@@ -224,7 +219,7 @@ fn http2_builder(Api { budget, settings, .. }: &Api) -> conn::http2::Builder<Tok
     let mut builder = conn::http2::Builder::new(TokioExecutor::new());
     builder
         .auto_date_header(false)
-        .max_frame_size(frame::PAYLOAD_BYTES_MAX as u32)
+        .max_frame_size(http2::PAYLOAD_BYTES_MAX as u32)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_concurrent_streams(
             streams_max.min(settings.options.admission.streams_max as usize) as u32
@@ -340,8 +335,8 @@ async fn serve_connection(
         }
     }
     let channel = Channel::of(&stream, &entrance);
-    let filter = is_http2.then(|| Http2Filter::new(log.clone()));
-    let Ok(stream) = SharedStream::new(stream, filter, permit.usage().clone()) else {
+    let http2 = is_http2.then(|| Http2::new(log.clone()));
+    let Ok(stream) = SharedStream::new(stream, http2, permit.usage().clone()) else {
         return;
     };
     let remote = channel.remote(&shared.api, address.ip(), stream.presence());

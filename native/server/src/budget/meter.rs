@@ -6,6 +6,7 @@
 //! the buffer has been replaced.
 
 use crate::budget::{Charge, CurrentAccount, Tenant};
+use crate::net::held::Held;
 use raft_kv_net::websocket::{Gate, Socket, Stream, invalid};
 use raft_kv_protocol::error::{AuthError, Error};
 use raft_kv_store::fair::Purpose;
@@ -31,7 +32,7 @@ type Charging = Pin<Box<dyn Future<Output = Result<Charge, Error>> + Send + Sync
 pub(crate) struct Meter {
     account: CurrentAccount,
     /// Input that the library has not been given yet.
-    held: Vec<u8>,
+    held: Held,
     /// The bytes that remain of the current fragment, including its header.
     remaining: usize,
     /// The length of the current message so far. `None` after its last fragment's header.
@@ -49,7 +50,7 @@ impl Meter {
     pub(crate) fn new(account: CurrentAccount, held: Vec<u8>, message_bytes_max: usize) -> Self {
         Self {
             account,
-            held,
+            held: Held(held),
             remaining: 0,
             message_bytes: None,
             message_bytes_max,
@@ -101,10 +102,10 @@ impl Meter {
                 self.charging = None;
                 self.charge = Some(charge?);
             }
-            let held = std::mem::take(&mut self.held);
-            let (count, wanted) = self.scan(&held, buffer.remaining());
-            buffer.put_slice(&held[..count]);
-            self.held = held[count..].to_vec();
+            let mut held = std::mem::take(&mut self.held);
+            let (count, wanted) = self.scan(&held.0, buffer.remaining());
+            held.release(count, buffer);
+            self.held = held;
             // Earlier messages come first, because one of them may be a log-in.
             let Some(bytes) = (if count > 0 { None } else { wanted? }) else {
                 return Poll::Ready(Ok(count > 0));
@@ -142,8 +143,7 @@ impl Gate for Meter {
             let read = &buffer.filled()[start..];
             let count = if self.held.is_empty() { self.scan(read, read.len()).0 } else { 0 };
             let is_done = count > 0 || read.is_empty();
-            self.held.extend_from_slice(&read[count..]);
-            buffer.set_filled(start + count);
+            self.held.keep_after(start + count, buffer);
             if is_done {
                 return Poll::Ready(Ok(()));
             }

@@ -1,8 +1,6 @@
 //! A connection that can be checked for a disconnect while hyper owns it.
 
-use super::http2::Http2Filter;
-use super::output::Output;
-use super::pacer::FramePacer;
+use super::http2::{Http2, TLS_BYTES_MAX, Turns};
 use crate::net::limits::Usage;
 use crate::net::presence::Presence;
 use crate::net::unix;
@@ -31,20 +29,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How often [`SharedStream::closed`] checks the connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How much encrypted output may wait for the socket, in bytes.
-pub(super) const TLS_OUTPUT_BYTES_MAX: usize = 36 << 10;
-
-/// An HTTP/2 connection is closed if it sends more frames before anyone logs in. That is enough for
-/// thousands of calls with an expired token.
-const ANONYMOUS_FRAMES_MAX: u64 = 16_384;
-
 /// An accepted connection.
 pub(super) struct SharedStream {
     stream: Arc<Mutex<Stream>>,
-    http2: Option<Http2Filter>,
-    /// Used only for HTTP/2.
-    output: Arc<Mutex<Output>>,
-    pacer: FramePacer,
+    http2: Option<Http2>,
     usage: Usage,
     /// Set when the client sends something, or makes room for output that had to wait.
     has_moved: Arc<AtomicBool>,
@@ -53,12 +41,8 @@ pub(super) struct SharedStream {
 
 impl SharedStream {
     /// Sets the socket's options and wraps it.
-    pub(super) fn new(
-        mut stream: Stream,
-        http2: Option<Http2Filter>,
-        usage: Usage,
-    ) -> io::Result<Self> {
-        stream.limit_output(TLS_OUTPUT_BYTES_MAX);
+    pub(super) fn new(mut stream: Stream, http2: Option<Http2>, usage: Usage) -> io::Result<Self> {
+        stream.limit_output(TLS_BYTES_MAX);
         if !unix::is_unix(stream.tcp()) {
             // Responses are small and clients wait for them, so Nagle's algorithm only adds
             // latency.
@@ -74,8 +58,6 @@ impl SharedStream {
         Ok(Self {
             stream: Arc::new(Mutex::new(stream)),
             http2,
-            output: Arc::default(),
-            pacer: FramePacer::default(),
             usage,
             has_moved: Arc::default(),
             is_blocked: false,
@@ -84,12 +66,7 @@ impl SharedStream {
 
     /// hyper's connection must run within the result.
     pub(super) fn turn_keeper(&self) -> TurnKeeper {
-        let stream = self.http2.is_some().then(|| self.stream.clone());
-        TurnKeeper {
-            is_new_turn: self.pacer.is_new_turn.clone(),
-            stream,
-            output: self.output.clone(),
-        }
+        TurnKeeper(self.http2.as_ref().map(|http2| (http2.turns(), self.stream.clone())))
     }
 
     pub(super) fn presence(&self) -> Presence {
@@ -128,32 +105,27 @@ impl SharedStream {
     }
 }
 
-/// Begins and ends the turns of a connection's task.
-pub(super) struct TurnKeeper {
-    is_new_turn: Arc<AtomicBool>,
-    /// Set for HTTP/2. Any other connection may be upgraded, and must then have only one owner.
-    stream: Option<Arc<Mutex<Stream>>>,
-    output: Arc<Mutex<Output>>,
-}
+/// Begins and ends the turns of an HTTP/2 connection's task. Any other connection may be upgraded,
+/// and must then have only one owner.
+pub(super) struct TurnKeeper(Option<(Turns, Arc<Mutex<Stream>>)>);
 
 impl TurnKeeper {
-    /// Runs the connection. Tells its pacer before each poll, and writes its output afterwards.
+    /// Runs the connection. Each poll is a turn.
     pub(super) fn run<F: Future + Unpin>(&self, mut serving: F) -> impl Future<Output = F::Output> {
         let mut is_yielding = false;
         poll_fn(move |context| {
+            let Some((turns, stream)) = &self.0 else { return serving.poll_unpin(context) };
             // The runtime runs a task right after the one that has woken it. Yielding once lets the
             // other calls add their responses first.
-            is_yielding = !is_yielding && self.stream.is_some();
+            is_yielding = !is_yielding;
             if is_yielding {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            self.is_new_turn.store(true, Ordering::Relaxed);
+            turns.begin();
             let polled = serving.poll_unpin(context);
-            if let Some(stream) = &self.stream {
-                // An error recurs at the connection's next read or write.
-                let _ = lock(&self.output).poll_flush(Pin::new(&mut *lock(stream)), context);
-            }
+            // An error recurs at the connection's next read or write.
+            let _ = turns.poll_flush(Pin::new(&mut *lock(stream)), context);
             polled
         })
     }
@@ -169,24 +141,16 @@ impl AsyncRead for SharedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, http2, pacer, usage, has_moved, .. } = self.get_mut();
+        let Self { stream, http2, usage, has_moved, .. } = self.get_mut();
         let (stream, start) = (&mut *lock(stream), buffer.filled().len());
         let polled = match http2 {
             None => Pin::new(stream).poll_read(context, buffer),
-            Some(filter) => pacer.poll_read(context, buffer, |context, buffer| {
-                filter.poll_read(Pin::new(stream), context, buffer)
-            }),
+            Some(http2) => http2.poll_read(Pin::new(stream), context, buffer, usage),
         };
         if polled.is_ready() {
             has_moved.store(true, Ordering::Relaxed);
         }
         usage.record_traffic(buffer.filled().len() - start);
-        if let Some(filter) = http2 {
-            usage.set_grown_bytes(pacer.grown_bytes(usage.calls_peak()) + filter.held_bytes());
-        }
-        if pacer.frames > ANONYMOUS_FRAMES_MAX && !usage.has_owner() {
-            usage.evict();
-        }
         polled
     }
 }
@@ -205,25 +169,19 @@ impl AsyncWrite for SharedStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { stream, http2, output, pacer, usage, has_moved, is_blocked } = self.get_mut();
+        let Self { stream, http2, usage, has_moved, is_blocked } = self.get_mut();
         let written = match http2 {
-            Some(_) => lock(output).poll_write(Pin::new(&mut *lock(stream)), context, slices),
+            Some(http2) => http2.poll_write(Pin::new(&mut *lock(stream)), context, slices, usage),
             None => Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices),
         };
         if std::mem::replace(is_blocked, written.is_pending()) && written.is_ready() {
             has_moved.store(true, Ordering::Relaxed);
         }
-        pacer.on_write(written.is_ready(), context);
-        if let Some(filter) = http2 {
-            usage.set_grown_bytes(pacer.grown_bytes(usage.calls_peak()) + filter.held_bytes());
+        // In HTTP/2 a write may be a mere reply to a ping, so there the bodies record progress.
+        if http2.is_none() && matches!(written, Poll::Ready(Ok(_))) {
+            usage.record_progress();
         }
-        let count = ready!(written)?;
-        match http2 {
-            // In HTTP/2 a write may be a mere reply to a ping, so there the bodies record progress.
-            Some(filter) => filter.wrote(slices, count),
-            None => usage.record_progress(),
-        }
-        Poll::Ready(Ok(count))
+        written
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -235,13 +193,13 @@ impl AsyncWrite for SharedStream {
             // The end of the turn does it.
             return Poll::Ready(Ok(()));
         }
-        let flushed = Pin::new(&mut *lock(&self.stream)).poll_flush(context);
-        self.get_mut().pacer.on_write(flushed.is_ready(), context);
-        flushed
+        Pin::new(&mut *lock(&self.stream)).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(lock(&self.output).poll_flush(Pin::new(&mut *lock(&self.stream)), context))?;
+        if let Some(http2) = &self.http2 {
+            ready!(http2.turns().poll_flush(Pin::new(&mut *lock(&self.stream)), context))?;
+        }
         Pin::new(&mut *lock(&self.stream)).poll_shutdown(context)
     }
 }

@@ -10,18 +10,15 @@
 //! The header is removed and not replaced: a page whose origin equals the authority is trusted, so
 //! any substitute would be a trusted origin.
 
-use super::HEAD_BYTES_MAX;
 use super::frame::{
-    self, CONTINUATION, END_HEADERS, HEAD_BYTES, HEADERS, Head, PADDED, PAYLOAD_BYTES_MAX,
+    self, CONTINUATION, END_HEADERS, HEAD_BYTES, HEADERS, Head, PADDED, PAYLOAD_BYTES_MAX, PREFACE,
     PRIORITY, PUSH_PROMISE,
 };
+use crate::api::server::HEAD_BYTES_MAX;
 use compcol::hpack::{DEFAULT_TABLE_SIZE, HeaderField, HpackDecoder, HpackEncoder};
 use hyper::http::uri::Authority;
 use prost::bytes::{Buf as _, BytesMut};
 use tokio::io::ReadBuf;
-
-/// What a client sends before its first frame.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The limit on a header block, both with its framing and decoded. Exceeding it ends the
 /// connection, so it is above h2's limit, which refuses only the one request.

@@ -10,6 +10,9 @@ use tokio::io::AsyncWrite;
 /// The most bytes that wait. It is enough for the largest frame.
 pub(super) const BYTES_MAX: usize = 20 << 10;
 
+/// How much encrypted output may wait for the socket, in bytes.
+pub(in crate::api::server) const TLS_BYTES_MAX: usize = 36 << 10;
+
 /// Output that has not been written yet. It takes no memory while it is empty.
 #[derive(Debug, Default)]
 pub(super) struct Output(Vec<u8>);

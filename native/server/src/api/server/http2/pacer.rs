@@ -7,15 +7,14 @@
 //! h2's queues and tables keep their largest size until the connection ends, so the pacer also
 //! tracks how large they may have become.
 
-use super::frame::{CONTINUATION, END_HEADERS, HEAD_BYTES, HEADERS, Head, PAYLOAD_BYTES_MAX};
+use super::frame::{CONTINUATION, END_HEADERS, HEADERS, Head, PAYLOAD_BYTES_MAX, Piece, Scanner};
+use super::output;
+use crate::net::held::Held;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use tokio::io::ReadBuf;
-
-/// What an HTTP/2 client sends before its first frame (RFC 9113, section 3.4).
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// A turn ends with the frame that reaches this cost. A frame costs its length and some more.
 const TURN_COST: usize = 32 << 10;
@@ -34,7 +33,7 @@ const STREAM_BYTES: usize = 1_536;
 const OPEN_BLOCK_BYTES: usize = 160 << 10;
 
 /// What waits in our buffer and in that of TLS while the output is blocked, in bytes.
-const BLOCKED_BYTES: usize = super::output::BYTES_MAX + super::stream::TLS_OUTPUT_BYTES_MAX;
+const BLOCKED_BYTES: usize = output::BYTES_MAX + output::TLS_BYTES_MAX;
 
 /// Growth is reported in multiples of this, so that it rarely changes.
 const GROWTH_STEP_BYTES: usize = 8 << 10;
@@ -57,16 +56,16 @@ pub(super) struct FramePacer {
     ends_block: bool,
     /// The calls since the output became blocked, if it is.
     blocked_calls: Option<usize>,
-    preface_bytes: usize,
-    /// The incomplete head of the next frame.
-    head: Vec<u8>,
-    /// The bytes that remain of the current frame.
-    remaining: usize,
+    scanner: Scanner,
     /// Input that has to wait for a later turn.
-    held: Vec<u8>,
+    held: Held,
 }
 
 impl FramePacer {
+    pub(super) fn new() -> Self {
+        Self { scanner: Scanner::of_client(), ..Self::default() }
+    }
+
     fn is_blocked(&self) -> bool {
         self.blocked_calls.is_some_and(|calls| calls >= BLOCKED_CALLS_MAX)
     }
@@ -96,7 +95,7 @@ impl FramePacer {
     }
 
     fn must_stop(&self) -> bool {
-        self.remaining == 0 && (self.cost >= TURN_COST || self.is_blocked())
+        self.scanner.is_between_frames() && (self.cost >= TURN_COST || self.is_blocked())
     }
 
     /// Records whether the socket has accepted output.
@@ -123,48 +122,36 @@ impl FramePacer {
             }
             return Poll::Pending;
         }
-        let (start, held) = (buffer.filled().len(), std::mem::take(&mut self.held));
+        let (start, mut held) = (buffer.filled().len(), std::mem::take(&mut self.held));
         if held.is_empty() {
             ready!(read(context, buffer))?;
-            let end = start + self.scan(&buffer.filled()[start..]);
-            self.held = buffer.filled()[end..].to_vec();
-            buffer.set_filled(end);
+            held.keep_after(start + self.scan(&buffer.filled()[start..]), buffer);
         } else {
-            let count = self.scan(&held[..held.len().min(buffer.remaining())]);
-            buffer.put_slice(&held[..count]);
-            self.held = held[count..].to_vec();
+            held.release(self.scan(&held.0[..held.0.len().min(buffer.remaining())]), buffer);
         }
+        self.held = held;
         Poll::Ready(Ok(()))
     }
 
     /// Follows the frames in `input`, and returns how many bytes belong to this turn.
     fn scan(&mut self, input: &[u8]) -> usize {
-        let mut at = (PREFACE.len() - self.preface_bytes).min(input.len());
-        self.preface_bytes += at;
-        while at < input.len() && !self.must_stop() {
-            let rest = &input[at..];
-            if self.remaining > 0 {
-                let count = self.remaining.min(rest.len());
-                (self.remaining, at) = (self.remaining - count, at + count);
-            } else {
-                let count = rest.len().min(HEAD_BYTES - self.head.len());
-                self.head.extend_from_slice(&rest[..count]);
-                at += count;
-                let Some(head) = Head::parse(&self.head) else { break };
-                self.head.clear();
-                self.remaining = head.length;
+        let mut rest = input;
+        while !self.must_stop()
+            && let Some(piece) = self.scanner.next(&mut rest)
+        {
+            if let Piece::Head(head) = piece {
                 // h2 ends the connection instead of reading a longer frame.
                 self.on_frame(Head { length: head.length.min(PAYLOAD_BYTES_MAX), ..head });
             }
-            self.open_block.take_if(|_| self.remaining == 0 && self.ends_block);
+            self.open_block.take_if(|_| self.scanner.is_between_frames() && self.ends_block);
         }
-        at
+        input.len() - rest.len()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::frame::encode;
+    use super::super::frame::{HEAD_BYTES, PREFACE, encode};
     use super::*;
     use std::pin::Pin;
     use std::task::Waker;
@@ -185,7 +172,7 @@ mod tests {
 
     #[test]
     fn burst_of_frames_counts_for_good_and_a_header_block_until_it_ends() {
-        let mut pacer = FramePacer::default();
+        let mut pacer = FramePacer::new();
         let mut grown_after = |input: &[u8]| {
             turn(&mut pacer, &mut { input }, 4_096);
             pacer.grown_bytes(1)
@@ -204,7 +191,7 @@ mod tests {
         let sent = [PREFACE, &encode(HEADERS, 0, 1, &[0]).repeat(1_000)].concat();
         let context = Context::from_waker(Waker::noop());
         for size in [1, 7, 4_096] {
-            let (pacer, input) = (&mut FramePacer::default(), &mut &sent[..]);
+            let (pacer, input) = (&mut FramePacer::new(), &mut &sent[..]);
             assert_eq!(turn(pacer, input, size), PREFACE.len() + 520);
             pacer.on_write(false, &context);
             assert_eq!([(); 2].map(|()| turn(pacer, input, size)), [10 * BLOCKED_CALLS_MAX, 0]);

@@ -1,48 +1,35 @@
 //! Finds the errors that h2 sends by itself.
 //!
 //! h2 resets a malformed stream without telling its caller, so the only trace is the frame that it
-//! writes. The scanner skips from one frame header to the next.
+//! writes.
 
-use super::frame::{GOAWAY, HEAD_BYTES, Head, RST_STREAM};
-use super::refusals::Refusal;
-
-/// The length of a GOAWAY frame up to the end of its error code. RST_STREAM is shorter.
-const START_BYTES: usize = HEAD_BYTES + 8;
+use super::frame::{GOAWAY, Piece, RST_STREAM, Scanner};
+use crate::api::server::refusals::Refusal;
 
 /// Follows the frames that the node sends on one connection.
 #[derive(Default)]
 pub(super) struct ResetScanner {
-    /// The start of the current frame.
-    start: [u8; START_BYTES],
-    /// How many bytes of the current frame have been seen.
-    seen: usize,
+    scanner: Scanner,
+    /// What the current frame may refuse, and how many bytes precede the last of its error code.
+    /// All defined codes fit into that one.
+    awaited: Option<(Refusal, usize)>,
 }
 
 impl ResetScanner {
     /// Takes the next bytes that were sent, and reports each refusal that ends in them.
     pub(super) fn scan(&mut self, mut bytes: &[u8], mut report: impl FnMut(Refusal, &'static str)) {
-        while !bytes.is_empty() {
-            if let Some(free) = self.start.get_mut(self.seen..) {
-                let count = free.len().min(bytes.len());
-                free[..count].copy_from_slice(&bytes[..count]);
-            }
-            let available = self.seen + bytes.len();
-            let head = Head::parse(&self.start[..available.min(START_BYTES)]);
-            let Some(head) = head.filter(|head| HEAD_BYTES + head.length <= available) else {
-                self.seen = available;
-                return;
+        while let Some(piece) = self.scanner.next(&mut bytes) {
+            self.awaited = match (piece, self.awaited) {
+                (Piece::Head(head), _) if head.kind == RST_STREAM => Some((Refusal::Stream, 3)),
+                (Piece::Head(head), _) if head.kind == GOAWAY => Some((Refusal::Connection, 7)),
+                (Piece::Payload(payload), Some((refusal, offset))) => {
+                    if let Some(reason) = payload.get(offset).copied().and_then(reason) {
+                        report(refusal, reason);
+                    }
+                    offset.checked_sub(payload.len()).map(|offset| (refusal, offset))
+                }
+                _ => None,
             };
-            bytes = &bytes[HEAD_BYTES + head.length - self.seen..];
-            self.seen = 0;
-            // All defined codes fit into the last of their four bytes.
-            let (refusal, code) = match head.kind {
-                RST_STREAM => (Refusal::Stream, self.start[HEAD_BYTES + 3]),
-                GOAWAY => (Refusal::Connection, self.start[HEAD_BYTES + 7]),
-                _ => continue,
-            };
-            if let Some(reason) = reason(code) {
-                report(refusal, reason);
-            }
         }
     }
 }
