@@ -120,6 +120,10 @@ impl Archive {
         Ok(())
     }
 
+    pub(crate) fn url(&self) -> &str {
+        &self.bucket.url
+    }
+
     /// Reads the descriptor, unless it is missing or corrupt. A restore can do without it.
     async fn descriptor(&self) -> Result<Option<Descriptor>, BackupError> {
         let Some(json) = self.bucket.get(DESCRIPTOR).await? else { return Ok(None) };

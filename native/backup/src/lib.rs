@@ -36,6 +36,8 @@ mod newer;
 mod progress;
 mod restore;
 mod scratch;
+#[cfg(feature = "archive")]
+pub mod source;
 
 pub use content::{Backup, Source, Summary, Uncommitted};
 pub use error::{BackupError, ErrorKind};

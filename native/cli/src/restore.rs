@@ -8,14 +8,15 @@ use super::error::CliError;
 use super::init::{NODE_TIMEOUT, POLL_INTERVAL, contact};
 use super::output::Output;
 use super::shared::{
-    ArchiveArgs, EXIT_IDENTITY, IntentArgs, LossArgs, MomentArgs, RevisionArgs, check_staleness,
-    describe_source,
+    ArchiveArgs, EXIT_IDENTITY, IntentArgs, LossArgs, MomentArgs, Refusal, RevisionArgs,
+    check_source, describe_source,
 };
 use clap::Args;
 use futures_util::future::{join_all, try_join_all};
 use raft_kv_admin::health::list_nodes;
 use raft_kv_backup::archive::is_url;
-use raft_kv_backup::{Backup, Checksum, Format, Progress, file};
+use raft_kv_backup::source::Loaded;
+use raft_kv_backup::{Backup, Checksum, Format, Progress};
 use raft_kv_client::{ClientError, ConnectOptions, Error, Monitor};
 use raft_kv_log::space::free_bytes_needed;
 use raft_kv_log::wal::{Snapshot, snapshot};
@@ -164,18 +165,22 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<(), CliError> {
     let progress = Progress::new(!output.json);
-    let (mut backup, checksum, floor) = read(&args, &progress).await?;
+    let loaded = args.archive.load(&args.source, args.moment.moment(), false, &progress).await?;
     progress.erase();
-    output.info(&describe_source(&backup));
-    args.losses.check(&backup.losses).map_err(CliError::lossy)?;
-    check_staleness(&backup, args.discard_newer || args.dry_run).map_err(CliError::newer_data)?;
+    output.info(&describe_source(&loaded.backup));
+    let checked =
+        check_source(&loaded, args.losses, args.revisions, args.discard_newer || args.dry_run);
+    let (bump, revision) = checked.map_err(|refusal| match refusal {
+        Refusal::Lossy(message) => CliError::lossy(message),
+        Refusal::Stale(message) => CliError::newer_data(message),
+        Refusal::Revision(message) => CliError::usage(message),
+    })?;
+    let Loaded { mut backup, checksum, .. } = loaded;
     if args.disable_auth {
         backup.snapshot.store.disable_auth();
     }
     let summary = backup.summary();
-    let bump = args.revisions.bump(floor);
     summary.warnings.iter().for_each(|warning| output.info(&format!("warning: {warning}")));
-    let revision = RevisionArgs::first_revision(&backup, bump).map_err(CliError::usage)?;
     let Snapshot { meta, store } = &backup.snapshot;
     let needed_bytes = snapshot::length(meta, store) + free_bytes_needed(store, 0);
     let mut restore = Restore {
@@ -222,34 +227,6 @@ pub(super) async fn run(
         "backup_created_at": summary.created_at,
     });
     Ok(output.line(&json, &text)?)
-}
-
-/// Returns the state, what identifies it, and the default of `--after-revision`.
-async fn read(
-    args: &RestoreArgs,
-    progress: &Progress,
-) -> Result<(Backup, Checksum, Revision), CliError> {
-    let RestoreArgs { source, archive, .. } = args;
-    let moment = args.moment.moment();
-    let Some(url) = source.to_str().filter(|text| is_url(text)) else {
-        if moment.is_some() || *archive != ArchiveArgs::default() {
-            return Err(CliError::usage(
-                "--revision, --time, --timeline and --identity apply to an archive; give an s3:// \
-                 or file:/// URL, or leave them out",
-            ));
-        }
-        let (backup, verified) = file::read(source, false, progress)?;
-        return Ok((backup, verified.checksum, Revision(0)));
-    };
-    let restored =
-        archive.open(url)?.restore(archive.timeline.as_deref(), moment, progress).await?;
-    let (checksum, floor) = (restored.checksum(), restored.revision_floor());
-    let backup = restored.into_backup().ok_or_else(|| CliError::Other {
-        code: "version_mismatch",
-        message: format!("this version cannot restore {url}; use the version that wrote it"),
-        exit_code: EXIT_IDENTITY,
-    })?;
-    Ok((backup, checksum, floor))
 }
 
 impl<'a> Restore<'a> {

@@ -1,7 +1,8 @@
-//! The flags that `raft-cli restore` and `raft-kv restore` have in common.
+//! The flags and the checks that `raft-cli restore` and `raft-kv restore` have in common.
 
 use crate::question::ask;
 use raft_kv_backup::Backup;
+use raft_kv_backup::source::Loaded;
 use raft_kv_protocol::announcement::Intent;
 use raft_kv_protocol::api::Bump;
 use raft_kv_protocol::id::{Incarnation, Revision};
@@ -84,7 +85,7 @@ pub struct RevisionArgs {
 
 impl RevisionArgs {
     /// What the flags ask for. `floor` is the default of `--after-revision`.
-    pub fn bump(self, floor: Revision) -> Bump {
+    fn bump(self, floor: Revision) -> Bump {
         let after = self.after_revision.map_or(floor, Revision);
         self.bump_revision.map_or(Bump::ToClock(after), Bump::By)
     }
@@ -102,7 +103,7 @@ impl RevisionArgs {
     ///
     /// # Errors
     /// The message for a `bump` that is too large.
-    pub fn first_revision(backup: &Backup, bump: Bump) -> Result<Option<Revision>, String> {
+    fn first_revision(backup: &Backup, bump: Bump) -> Result<Option<Revision>, String> {
         let old = &backup.snapshot.store;
         let new = old.clone().restored_with(bump, Incarnation::UNKNOWN).ok_or_else(|| {
             let (revision, flag) = (old.revision(), Self::flag(bump));
@@ -138,11 +139,39 @@ impl LossArgs {
     }
 }
 
+/// Why the source of a restore is refused, with the message.
+#[derive(Clone, Debug)]
+pub enum Refusal {
+    /// Converting it would leave something out.
+    Lossy(String),
+    /// It may lack acknowledged writes.
+    Stale(String),
+    /// Its revision cannot be raised as far as the flags ask.
+    Revision(String),
+}
+
+/// Makes the checks that depend only on the source and the flags. Returns how to raise the
+/// revision, and the first revision of the new cluster unless its leader chooses that.
+///
+/// # Errors
+/// The first check that fails.
+pub fn check_source(
+    Loaded { backup, floor, .. }: &Loaded,
+    losses: LossArgs,
+    revisions: RevisionArgs,
+    discards_newer: bool,
+) -> Result<(Bump, Option<Revision>), Refusal> {
+    losses.check(&backup.losses).map_err(Refusal::Lossy)?;
+    check_staleness(backup, discards_newer).map_err(Refusal::Stale)?;
+    let bump = revisions.bump(*floor);
+    Ok((bump, RevisionArgs::first_revision(backup, bump).map_err(Refusal::Revision)?))
+}
+
 /// Asks at a terminal whether to go on, if `backup` was taken without a quorum.
 ///
 /// # Errors
 /// The message if the operator has not agreed, and no flag `discards_newer` writes.
-pub fn check_staleness(backup: &Backup, discards_newer: bool) -> Result<(), String> {
+fn check_staleness(backup: &Backup, discards_newer: bool) -> Result<(), String> {
     let question = "This snapshot was taken without a quorum, and may lack acknowledged writes. \
                     Restore it?";
     if !backup.may_be_stale || discards_newer || (io::stdin().is_terminal() && ask(question)) {

@@ -2,7 +2,8 @@
 
 use raft_kv_admin::{escape, typed};
 use raft_kv_backup::archive::{Archive, Keys};
-use raft_kv_backup::{Backup, BackupError, ErrorKind};
+use raft_kv_backup::source::{Loaded, archive_url};
+use raft_kv_backup::{Backup, BackupError, ErrorKind, Progress};
 use raft_kv_net::clock::{format_time, wall_time};
 use raft_kv_protocol::api::Moment;
 use raft_kv_protocol::id::{ClusterId, Revision};
@@ -11,7 +12,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use crate::restore_args::{IntentArgs, LossArgs, RevisionArgs, check_staleness};
+pub use crate::restore_args::{IntentArgs, LossArgs, Refusal, RevisionArgs, check_source};
 
 /// Exit code for errors without a more specific code.
 pub const EXIT_OTHER: u8 = 1;
@@ -91,6 +92,35 @@ impl MomentArgs {
 }
 
 impl ArchiveArgs {
+    /// The URL, if `source` is one.
+    ///
+    /// # Errors
+    /// It is a path, although these flags or a `moment` were given.
+    pub fn url<'a>(
+        &self,
+        source: &'a Path,
+        moment: Option<Moment>,
+    ) -> Result<Option<&'a str>, BackupError> {
+        archive_url(source, *self != Self::default() || moment.is_some())
+    }
+
+    /// Reads the state at `moment` from the archive `source`, or else the file of that name.
+    ///
+    /// # Errors
+    /// The flags do not fit the source, or it cannot be read.
+    pub async fn load(
+        &self,
+        source: &Path,
+        moment: Option<Moment>,
+        skips_hash_check: bool,
+        progress: &Progress,
+    ) -> Result<Loaded, BackupError> {
+        let Some(url) = self.url(source, moment)? else {
+            return Loaded::from_file(source, skips_hash_check, progress);
+        };
+        Loaded::from_archive(&self.open(url)?, self.timeline.as_deref(), moment, progress).await
+    }
+
     /// Opens the archive at `url` for reading.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! `raft-kv restore`, `export` and `inspect` for the URL of an archive.
+//! `raft-kv inspect` for the URL of an archive, and the runtime that reading one needs.
 
 use super::offline::Report;
 use crate::error::ExitError;
@@ -14,26 +14,6 @@ use serde_json::json;
 use std::path::Path;
 use std::{panic, thread};
 
-/// The URL, if `source` is one.
-///
-/// # Errors
-/// It is a path, although `arguments` or a `moment` were given.
-pub(super) fn url<'a>(
-    arguments: &ArchiveArgs,
-    source: &'a Path,
-    moment: Option<Moment>,
-) -> Result<Option<&'a str>, ExitError> {
-    let url = source.to_str().filter(|text| is_url(text));
-    if url.is_none() && (*arguments != ArchiveArgs::default() || moment.is_some()) {
-        return Err(ExitError::usage(format!(
-            "--revision, --time, --timeline and --identity apply to an archive, but {} is a \
-             path; give an s3:// or file:/// URL, or leave them out",
-            source.display()
-        )));
-    }
-    Ok(url)
-}
-
 /// Runs `work` on a runtime of its own, because the caller may be inside another.
 pub(super) fn block_on<T: Send>(
     work: impl AsyncFnOnce() -> Result<T, BackupError> + Send,
@@ -44,51 +24,6 @@ pub(super) fn block_on<T: Send>(
         Ok(runtime.map_err(ExitError::cannot_start)?.block_on(work())?)
     };
     thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|it| panic::resume_unwind(it))
-}
-
-/// A state from an archive.
-pub(super) struct Archived {
-    pub(super) backup: Backup,
-    /// Identifies the state, as a checksum does a file.
-    pub(super) checksum: Checksum,
-    /// The default for `--after-revision`.
-    pub(super) floor: Revision,
-    /// The flags that select this very state again.
-    pub(super) flags: String,
-    /// The time of its revision, and the timeline.
-    pub(super) time: UnixTime,
-    pub(super) timeline: String,
-}
-
-/// Rebuilds the state at `moment`, or the latest one.
-pub(super) fn read(
-    url: &str,
-    arguments: &ArchiveArgs,
-    moment: Option<Moment>,
-    progress: &Progress,
-) -> Result<Archived, ExitError> {
-    let restored = block_on(async || {
-        arguments.open(url)?.restore(arguments.timeline.as_deref(), moment, progress).await
-    })?;
-    let Point { revision, time, .. } = restored.snapshot.point();
-    let time = restored.snapshot.store.time_of(revision).known().unwrap_or(time);
-    let timeline = restored.timeline.clone();
-    let mut flags = match (moment, &restored.stop) {
-        // Users have changed after that time, but within the same revision.
-        (Some(Moment::Time(time)), Some(stop)) if stop.is_auth_change => {
-            format!("--time {}", format_time(time))
-        }
-        _ => format!("--revision {revision}"),
-    };
-    flags += &format!(" --timeline {timeline}");
-    let (checksum, floor) = (restored.checksum(), restored.revision_floor());
-    let backup = restored.into_backup().ok_or_else(|| ExitError {
-        exit: EXIT_IDENTITY,
-        message: format!(
-            "{url} has a state that this version cannot restore; use the version that wrote it"
-        ),
-    })?;
-    Ok(Archived { backup, checksum, floor, flags, time, timeline })
 }
 
 /// Lists the restorable periods. With `verify`, also replays them.

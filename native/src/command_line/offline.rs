@@ -158,7 +158,7 @@ impl Command {
             Self::Restore(restore) => restore.run(&progress),
             Self::SetAside { data_dir, .. } => set_aside(&data_dir),
             Self::Inspect { path, verify, archive, check, .. } => {
-                match archive::url(&archive, &path, None)? {
+                match archive.url(&path, None)? {
                     Some(url) => archive::inspect(url, &archive, verify, &progress),
                     None => inspect(&path, check, &progress),
                 }
@@ -204,11 +204,10 @@ fn export(arguments: &Export, progress: &Progress) -> Result<Report, ExitError> 
     let source = data_dir.as_ref().or(from.as_ref()).expect("clap requires one");
     // A state from quarantined files reads its values from this directory until it is written.
     let mut _temporary = None;
-    let (node, backup) = if let Some(url) = archive::url(archive, source, moment.moment())? {
-        (None, archive::read(url, archive, moment.moment(), progress)?.backup)
-    } else if from.is_some() {
-        let (backup, _) = file::read(source, check.skip_hash_check, progress)?;
-        (None, backup)
+    let moment = moment.moment();
+    let (node, backup) = if archive.url(source, moment)?.is_some() || from.is_some() {
+        let load = async || archive.load(source, moment, check.skip_hash_check, progress).await;
+        (None, archive::block_on(load)?.backup)
     } else if *salvage {
         let rescued = data_dir::salvage(source, arguments.quarantined, progress)?;
         _temporary = rescued.temporary;

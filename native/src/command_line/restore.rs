@@ -9,14 +9,16 @@ use super::restore_target::{Target, TargetArgs};
 use crate::error::ExitError;
 use clap::Args;
 use raft_kv_admin::escape;
-use raft_kv_backup::{Backup, Progress, Summary, file};
+use raft_kv_backup::source::{Loaded, Place};
+use raft_kv_backup::{Backup, Progress, Summary};
 use raft_kv_cli::shared::{
-    ArchiveArgs, EXIT_IDENTITY, IntentArgs, LossArgs, MomentArgs, RevisionArgs, check_staleness,
-    describe_source, time_and_age,
+    ArchiveArgs, EXIT_IDENTITY, IntentArgs, LossArgs, MomentArgs, Refusal, RevisionArgs,
+    check_source, describe_source, time_and_age,
 };
 use raft_kv_consensus::Member;
 use raft_kv_net::clock::format_time;
 use raft_kv_protocol::announcement::{Intent, Succession};
+use raft_kv_protocol::api::Moment;
 use raft_kv_protocol::id::{ClusterId, Incarnation, Index, NodeId, Revision};
 use raft_kv_protocol::text::shell;
 use raft_kv_server::data_dir::{self, Comparison, Occupant};
@@ -89,30 +91,24 @@ impl Restore {
             data_dir::check_target(data_dir)?;
         }
         data_dir::check_unused(data_dir)?;
-        let (mut backup, checksum, floor, archived) =
-            match archive::url(&self.archive, source, moment)? {
-                Some(url) => {
-                    let archive::Archived { backup, checksum, floor, flags, time, timeline } =
-                        archive::read(url, &self.archive, moment, progress)?;
-                    (backup, checksum, floor, Some((flags, time, timeline)))
-                }
-                None => {
-                    let (backup, verified) =
-                        file::read(source, self.check.skip_hash_check, progress)?;
-                    (backup, verified.checksum, Revision(0), None)
-                }
-            };
+        let skips_hash_check = self.check.skip_hash_check;
+        let loaded = archive::block_on(async || {
+            self.archive.load(source, moment, skips_hash_check, progress).await
+        })?;
         if !self.json {
             progress.erase();
-            let _ = writeln!(io::stderr(), "{}", escape::text(describe_source(&backup).as_bytes()));
+            let description = escape::text(describe_source(&loaded.backup).as_bytes());
+            let _ = writeln!(io::stderr(), "{description}");
         }
-        self.losses.check(&backup.losses).map_err(refusal)?;
-        check_staleness(&backup, self.discard_newer).map_err(refusal)?;
+        let checked = check_source(&loaded, self.losses, self.revisions, self.discard_newer);
+        let (bump, revision) = checked.map_err(|refused| match refused {
+            Refusal::Lossy(message) | Refusal::Stale(message) => refusal(message),
+            Refusal::Revision(message) => ExitError::usage(message),
+        })?;
+        let Loaded { mut backup, checksum, place, .. } = loaded;
         let Summary { revision: backup_revision, keys, leases, mut warnings, .. } =
             backup.summary();
         let (members, base) = target.members(&backup)?;
-        let bump = self.revisions.bump(floor);
-        let revision = RevisionArgs::first_revision(&backup, bump).map_err(ExitError::usage)?;
         let intent = self.intent(&target, &backup, &members, &mut warnings)?;
         let (succession, occupant) = (backup.succession(intent), data_dir::occupant(data_dir));
         if intent == Intent::Replacement {
@@ -163,8 +159,12 @@ impl Restore {
             "moved": moved,
             "warnings": warnings,
         });
-        let advice = archived.map(|(mut flags, time, timeline)| {
-            flags += &format!(" {}", RevisionArgs::flag(bump));
+        let advice = place.map(|Place { timeline, moment, time }| {
+            let mut flags = match moment {
+                Moment::Time(time) => format!("--time {}", format_time(time)),
+                Moment::Revision(revision) => format!("--revision {revision}"),
+            };
+            flags += &format!(" --timeline {timeline} {}", RevisionArgs::flag(bump));
             flags.extend(self.intent.stated().map(|it| format!(" {}", IntentArgs::flag(it))));
             flags.extend(self.disable_auth.then_some(" --disable-auth"));
             flags.extend(target.keeps_members.then_some(" --keep-members"));
