@@ -1,11 +1,11 @@
 //! What an operator's programs, `raft-cli` and the page, have in common. It does no I/O.
 //!
 //! [`plan`] decides which keys an undo puts back, and [`health`] judges a cluster and words the
-//! advice. The other modules show keys, values and changes.
-//! Any writer chooses those bytes, and an operator acts on what they seem to say. So both programs
-//! escape them, decode them and mask their secrets by the same rules. They also share what an undo
-//! knows about [`kubernetes`], how it checks and reports its [`outcome`], and how [`typed`] sizes,
-//! durations and times are read.
+//! advice. [`routes`] says how to reach each member. The other modules show keys, values and
+//! changes. Any writer chooses those bytes, and an operator acts on what they seem to say. So both
+//! programs escape them, decode them and mask their secrets by the same rules. They also share what
+//! an undo knows about [`kubernetes`], how it checks and reports its [`outcome`], and how [`typed`]
+//! sizes, durations and times are read.
 
 pub mod escape;
 pub mod health;
@@ -14,6 +14,7 @@ pub mod kubernetes;
 pub mod outcome;
 pub mod plan;
 mod protobuf;
+pub mod routes;
 #[doc(hidden)]
 pub mod samples;
 pub mod typed;

@@ -1,13 +1,13 @@
 //! Connects to every node of a cluster, for the commands that ask each node about itself.
 //!
-//! A member that does not respond at its own address is reached through the nodes that do, so one
-//! forwarded port gives the same result as direct access. None of this needs a quorum.
+//! Each member is tried on all its [`routes`] at once. None of this needs a quorum.
 
 use super::error::CliError;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use raft_kv_admin::health::{Failure, Fault, Health, Level, NODES_MAX, Observer};
+use raft_kv_admin::routes;
 use raft_kv_client::{ClientError, ConnectOptions, Monitor};
 use raft_kv_net::clock::wall_time;
 use raft_kv_protocol::error::Error;
@@ -75,12 +75,10 @@ impl Survey {
         let mut listed_left = addresses.len();
         while let Some((route, address, result)) = attempts.next().await {
             listed_left -= usize::from(matches!(route, Route::Listed(_)));
-            let further = search.add(&route, address, result)?;
-            let is_new = |(route, address): &(Route, String)| {
-                matches!(route, Route::Relayed(_))
-                    || (options.may_dial_members() && !addresses.contains(address))
-            };
-            attempts.extend(further.into_iter().filter(is_new).map(|(it, at)| attempt(it, at)));
+            let may_dial =
+                |own: &str| options.may_dial_members() && !addresses.iter().any(|it| it == own);
+            let further = search.add(&route, address, result, &may_dial)?;
+            attempts.extend(further.into_iter().map(|(it, at)| attempt(it, at)));
             if listed_left == 0 && search.members.keys().all(|id| search.found.contains_key(id)) {
                 break;
             }
@@ -160,10 +158,7 @@ impl Node {
                 observer.add(status.clone());
                 observer.set_diagnostics(self.id, diagnostics.clone());
             }
-            Err(error @ ClientError::Api(_)) => {
-                observer.disconnect(self.id, Some(Failure::Refused(error.code().to_owned())));
-            }
-            Err(error) => observer.disconnect(self.id, Some(Failure::Unreachable(error.reason()))),
+            Err(error) => observer.disconnect(self.id, Some(failure(error))),
         }
     }
 
@@ -182,6 +177,13 @@ impl Node {
 impl Contact {
     async fn diagnose(&mut self) {
         self.diagnostics = self.monitor.diagnostics().await.ok();
+    }
+}
+
+fn failure(error: &ClientError) -> Failure {
+    match error {
+        ClientError::Api(_) => Failure::Refused(error.code().to_owned()),
+        _ => Failure::Unreachable(error.reason()),
     }
 }
 
@@ -219,8 +221,8 @@ struct Search {
     found: BTreeMap<NodeId, (String, Contact)>,
     /// The failures of the listed addresses.
     listed: Vec<Node>,
-    /// The most telling failure of each member.
-    failures: BTreeMap<NodeId, ClientError>,
+    /// The failures of each member's routes, with whether that was relayed.
+    failures: BTreeMap<NodeId, Vec<(bool, ClientError)>>,
 }
 
 impl Search {
@@ -230,6 +232,7 @@ impl Search {
         route: &Route,
         address: String,
         mut result: Result<Contact, ClientError>,
+        may_dial: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<(Route, String)>, ClientError> {
         if let Ok(Contact { monitor, .. }) = &result {
             let have = monitor.welcome.cluster;
@@ -250,10 +253,8 @@ impl Search {
                 return Ok(Vec::new());
             }
             (Err(error), &(Route::Direct(id) | Route::Relayed(id))) => {
-                // A relay is nearer to the member, and so knows better.
-                if matches!(route, Route::Relayed(_)) || !self.failures.contains_key(&id) {
-                    self.failures.insert(id, error);
-                }
+                let is_relayed = matches!(route, Route::Relayed(_));
+                self.failures.entry(id).or_default().push((is_relayed, error));
                 return Ok(Vec::new());
             }
         };
@@ -261,12 +262,16 @@ impl Search {
         let mut further = Vec::new();
         for (member, own) in contact.status.configuration.client_addresses().take(NODES_MAX) {
             let is_missing = member != id && !self.found.contains_key(&member);
-            if self.members.len() < NODES_MAX && !self.members.contains_key(&member) {
+            let is_new = self.members.len() < NODES_MAX && !self.members.contains_key(&member);
+            if is_new {
                 self.members.insert(member, own.to_owned());
-                further.extend(is_missing.then(|| (Route::Direct(member), own.to_owned())));
             }
-            if is_missing && !is_relayed && !self.found.contains_key(&id) {
-                further.push((Route::Relayed(member), address.clone()));
+            let is_new_entry = !is_relayed && !self.found.contains_key(&id);
+            for way in routes::to_member(own, &address, is_new && may_dial(own)) {
+                let route = if way.is_entry { Route::Relayed } else { Route::Direct }(member);
+                further.extend(
+                    (is_missing && (is_new_entry || !way.is_entry)).then_some((route, way.address)),
+                );
             }
         }
         let address = self.members.get(&id).filter(|_| is_relayed).cloned().unwrap_or(address);
@@ -291,7 +296,10 @@ impl Search {
                 address: address.to_owned(),
                 reason: "another node has its address".to_owned(),
             };
-            let errors = listed.chain(self.failures.remove(&id));
+            let failures = self.failures.remove(&id).into_iter().flatten();
+            let telling =
+                failures.max_by_key(|(relayed, error)| routes::rank(*relayed, &failure(error)));
+            let errors = listed.chain(telling.map(|(_, error)| error));
             let error = errors.max_by_key(|error| matches!(error, ClientError::Api(_)));
             let result = Err(error.unwrap_or_else(other_node));
             nodes.push(Node { id, address: address.to_owned(), result });

@@ -8,6 +8,7 @@ mod socket;
 use super::seed::Seed;
 use crate::browser::{dom, handle};
 use raft_kv_admin::health::Failure;
+use raft_kv_admin::routes::{self, NO_RESPONSE};
 use raft_kv_protocol::api::{Name, Secret};
 use raft_kv_protocol::error::{AuthError, Error};
 use raft_kv_protocol::id::{ClusterId, Index, NodeId};
@@ -183,21 +184,21 @@ impl Pool {
     fn addresses(&self, mode: &Mode) -> Vec<String> {
         let (Seed { address: seed, key, is_secure, .. }, members) =
             (&self.0.seed, self.0.members.borrow());
-        let mut others = match mode {
-            // Only `raft-cli ui` has the credentials, and it finds the nodes by itself.
-            _ if key.is_some() => Vec::new(),
-            // Behind a tunnel, a member's address can lead to another program. Only TLS keeps that
-            // from getting the token.
-            _ if !is_secure && !members.contains(seed) && self.user().is_some() => Vec::new(),
-            Mode::Login if !is_secure && !members.contains(seed) => Vec::new(),
-            Mode::Member(_, own) => vec![own.clone()],
-            Mode::Failover | Mode::Login => members.clone(),
+        // Only `raft-cli ui` has the credentials, and it finds the nodes by itself. Behind a
+        // tunnel, a member's address can lead to another program, and only TLS keeps the token from
+        // that.
+        let has_credentials = self.user().is_some() || *mode == Mode::Login;
+        let may_dial = key.is_none() && (*is_secure || members.contains(seed) || !has_credentials);
+        let Mode::Member(_, own) = mode else {
+            let others = members.iter().filter(|address| may_dial && *address != seed);
+            return [seed].into_iter().chain(others).cloned().collect();
         };
-        others.retain(|address| address != seed);
+        let mut routes = routes::to_member(own, seed, may_dial);
         // A seed with an address of its own is a tunnel or a proxy, and probably the only way in.
-        let is_direct = matches!(mode, Mode::Member(..)) && members.contains(seed);
-        others.insert(if is_direct { others.len() } else { 0 }, seed.clone());
-        others
+        if !members.contains(seed) {
+            routes.reverse();
+        }
+        routes.into_iter().map(|route| route.address).collect()
     }
 }
 
@@ -216,9 +217,8 @@ impl Connection {
     pub fn failure(&self) -> Option<Failure> {
         let failures = self.0.failures.borrow();
         let has_tried_all = failures.len() >= self.0.pool.addresses(&self.0.mode).len();
-        // A refusal shows that a node runs, and any reason says more than none.
-        let rank = |it: &&Failure| (matches!(it, Failure::Refused(_)), it.reason() != NO_RESPONSE);
-        failures.iter().max_by_key(rank).filter(|_| has_tried_all).cloned()
+        let telling = failures.iter().max_by_key(|(is_relay, it)| routes::rank(*is_relay, it));
+        telling.filter(|_| has_tried_all).map(|(_, failure)| failure.clone())
     }
 
     /// Gives up on a node that does not serve requests. [`Event::Closed`] follows.
@@ -226,9 +226,6 @@ impl Connection {
         self.0.after(0, |link| link.fail(None));
     }
 }
-
-/// The reason for a failure about which the browser tells nothing.
-pub const NO_RESPONSE: &str = "no response";
 
 #[derive(PartialEq, Eq)]
 enum Mode {
@@ -244,8 +241,9 @@ struct Link {
     mode: Mode,
     address: RefCell<String>,
     socket: RefCell<Option<Socket>>,
-    /// The latest failure at each address since the connection was last open.
-    failures: RefCell<Vec<Failure>>,
+    /// The latest failure at each address since the connection was last open, with whether that
+    /// was to relay.
+    failures: RefCell<Vec<(bool, Failure)>>,
     /// The node that has answered the handshake of this attempt.
     node: Cell<Option<NodeId>>,
     is_open: Cell<bool>,
@@ -434,7 +432,11 @@ impl Link {
             let mut failures = self.failures.borrow_mut();
             // The end of a connection that has worked says nothing about the next attempt.
             if !self.is_open.get() || failure.is_some() {
-                failures.push(failure.unwrap_or(Failure::Unreachable(NO_RESPONSE.to_owned())));
+                let is_relay = matches!(self.mode, Mode::Member(..)) && self.is_at_seed();
+                failures.push((
+                    is_relay,
+                    failure.unwrap_or(Failure::Unreachable(NO_RESPONSE.to_owned())),
+                ));
             }
             let excess = failures.len().saturating_sub(addresses.len());
             failures.drain(..excess);

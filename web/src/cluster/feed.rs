@@ -1,7 +1,7 @@
 //! Follows a running cluster: streams each member's status reports, and polls its diagnostics, its
 //! history, its log and its clients.
 
-use super::connection::{Connection, Event, LoginState, NO_RESPONSE, Pool};
+use super::connection::{Connection, Event, LoginState, Pool};
 use super::model::clients::Clients;
 use super::model::format;
 use super::model::logs::LogSampler;
@@ -10,6 +10,7 @@ use super::seed::Seed;
 use super::traffic::Traffic;
 use crate::browser::dom;
 use raft_kv_admin::health::{Failure, Health, Observer, capitalize};
+use raft_kv_admin::routes::NO_RESPONSE;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::request::{Reply, Request};
 use raft_kv_protocol::telemetry::bundle::{ClockOffset, Diagnostics};
