@@ -3,8 +3,7 @@
 //!
 //!     cargo run --example leader_election -- NAME
 
-use raft_kv_client::{Client, ClientError, Lease};
-use raft_kv_protocol::api::{Op, Put, Txn};
+use raft_kv_client::{Client, ClientError, Lease, Op, Put, Txn};
 use std::{env, error::Error, time::Duration};
 
 #[tokio::main(flavor = "current_thread")]

@@ -4,10 +4,8 @@
 //!     cargo run --example live_config
 //!     raft-cli set config/color blue
 
-use raft_kv_client::{Client, ClientError};
-use raft_kv_protocol::api::{Item, KeyRange, Watch};
-use raft_kv_protocol::bytes::Bytes;
-use raft_kv_protocol::error::Error::Compacted;
+use raft_kv_client::Error::Compacted;
+use raft_kv_client::{Bytes, Client, ClientError, Item, KeyRange, Watch};
 use std::{collections::BTreeMap, env, time::Duration};
 
 #[tokio::main(flavor = "current_thread")]

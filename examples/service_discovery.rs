@@ -3,9 +3,8 @@
 //!
 //!     cargo run --example service_discovery -- ADDRESS
 
-use raft_kv_client::{Client, ClientError};
-use raft_kv_protocol::api::{Condition, KeyRange, Put, Watch};
-use raft_kv_protocol::error::Error::Compacted;
+use raft_kv_client::Error::Compacted;
+use raft_kv_client::{Client, ClientError, Condition, KeyRange, Put, Watch};
 use std::{env, error::Error, time::Duration};
 
 const PREFIX: &str = "services/web/";

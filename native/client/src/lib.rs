@@ -57,13 +57,13 @@ pub use options::ConnectOptions;
 pub use raft_kv_net::certificates::CertificatePaths;
 pub use raft_kv_net::tls::TlsError;
 pub use raft_kv_protocol::api::{
-    AuthChange, AuthInfo, AuthQuery, Author, Compare, Condition, Delete, Item, KeyChange, KeyRange,
-    LeaseInfo, LeasePage, LeaseUsage, ListedLease, Op, OpResult, OwnerFilter, OwnerUsage, Put,
-    Range, RangeResult, Relation, RevisionBounds, Secret, SortBy, Stamp, Target, Txn, TxnResult,
-    Watch,
+    Access, AuthChange, AuthInfo, AuthQuery, Author, Compare, Condition, Delete, Item, KeyChange,
+    KeyHistory, KeyRange, LeaseInfo, LeaseList, LeasePage, LeaseUsage, ListedLease, Name, Op,
+    OpResult, OwnerFilter, OwnerUsage, Permission, Put, Range, RangeResult, Read, Relation,
+    RevisionBounds, Secret, SortBy, Stamp, Target, Txn, TxnResult, Watch, Write,
 };
 pub use raft_kv_protocol::bytes::Bytes;
 pub use raft_kv_protocol::error::{AuthError, Error};
-pub use raft_kv_protocol::id::{LeaseId, Revision};
-pub use raft_kv_protocol::request::{Consistency, Reply, Request};
+pub use raft_kv_protocol::id::{ClusterId, LeaseId, NodeId, Revision};
+pub use raft_kv_protocol::request::{Consistency, Reply, Request, Status};
 pub use watch::Watcher;
