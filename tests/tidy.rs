@@ -18,48 +18,39 @@ const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "nod
 #[test]
 fn parts_of_the_replica_cannot_change_it() {
     // `flush` changes only the clone of a checkpoint.
-    let wiring =
-        "apply disk duties flush histories memory requests responses snapshots status tests";
-    let mut found = code_lines("core/src/replica", |line| {
+    let wiring = "apply directives disk duties flush histories memory requests responses \
+                  snapshots status tests";
+    let mut found = code_lines("core/replica/src/replica", |line| {
         words(line).any(|word| word == "Replica")
             || ["State", "Raft", "Store", "Effects"].iter().any(|name| {
                 line.split("&mut ").skip(1).any(|rest| words(rest).next() == Some(name))
             })
     });
     found.retain(|line| {
-        let module = line.split(".rs:").next().and_then(|it| it.strip_prefix("core/src/replica/"));
+        let module =
+            line.split(".rs:").next().and_then(|it| it.strip_prefix("core/replica/src/replica/"));
         module.is_some_and(|path| !words(path).any(|name| words(wiring).any(|it| it == name)))
     });
     assert_none(&found, "take `&State`, and return a decision for the wiring to carry out");
 }
 
 #[test]
-fn the_store_does_not_import_raft_the_replica_or_the_formats() {
-    assert_core_imports("store", &["replica", "request", "wire", "wal"]);
-    let named = code_lines("core/src/store", |line| {
-        (line.contains("raft::") && words(line).any(|word| word == "raft"))
-            || line.contains("raft_kv_consensus")
-    });
-    assert_none(&named, "core::store is a state machine: it only applies committed commands");
-}
-
-#[test]
-fn the_api_imports_none_of_the_code_that_executes_it() {
-    assert_core_imports("api", &["store", "values", "replica", "request", "wire", "wal"]);
+fn the_api_imports_none_of_the_messages_that_carry_it() {
+    assert_imports("core/protocol/src/lib.rs", "api", &["client", "request", "wire"]);
 }
 
 #[test]
 fn values_know_nothing_of_keys_and_versions() {
-    assert_core_imports("values", &["api", "store", "replica", "request", "wire", "wal"]);
-    let named = code_lines("core/src/values", |line| {
-        words(line).any(|word| ["Key", "Version"].contains(&word))
+    assert_imports("core/store/src/lib.rs", "values", &["store"]);
+    let named = code_lines("core/store/src/values", |line| {
+        words(line).any(|word| ["Key", "Version"].contains(&word)) || line.contains("::api")
     });
-    assert_none(&named, "core::values knows only handles; the store maps versions to them");
+    assert_none(&named, "`values` knows only handles; the store maps versions to them");
 }
 
-/// Checks that this module of the core imports none of the `forbidden` ones.
-fn assert_core_imports(module: &str, forbidden: &[&str]) {
-    let mut imports = imports_of("core/src/lib.rs");
+/// Checks that this module of a crate imports none of the `forbidden` ones.
+fn assert_imports(root: &str, module: &str, forbidden: &[&str]) {
+    let mut imports = imports_of(root);
     imports.retain(|import| import.from == module);
     assert!(!imports.is_empty(), "the search has found no import of `{module}`");
     imports.retain(|import| forbidden.contains(&import.to.as_str()));
@@ -68,55 +59,48 @@ fn assert_core_imports(module: &str, forbidden: &[&str]) {
 }
 
 #[test]
-fn the_modules_of_the_store_and_of_its_storage_form_no_cycle() {
-    let parents: [&[&str]; 4] = [&["api"], &["store"], &["values"], &["replica", "storage"]];
-    for parent in parents {
-        let mut imports = imports_within("core/src/lib.rs", parent);
-        // Nothing imports a file of tests, so it is never part of a cycle.
-        imports.retain(|import| !import.place.contains("/tests.rs:"));
-        assert!(!imports.is_empty(), "the search has found no import within {parent:?}");
-        let cycles = imports::cycles(&imports).concat();
-        let found = Vec::from_iter(cycles.iter().map(ToString::to_string));
-        assert_none(&found, "move what the modules share into the lower one, or into a new one");
-    }
-}
-
-#[test]
 fn every_job_registers_its_clone_of_the_store() {
-    let pushes = code_lines("core/src/replica", |line| line.contains("effects.jobs."));
+    let pushes = code_lines("core/replica/src/replica", |line| line.contains("self.effects.jobs."));
     assert_eq!(pushes.len(), 1, "start a job with `Replica::start_job`: {pushes:#?}");
 }
 
 #[test]
 fn only_the_owner_of_the_disk_orders_its_tasks() {
-    let mut found = code_lines("core/src/replica", |line| line.contains("StorageTask::"));
-    let allowed = ["core/src/replica/storage", "core/src/replica/tests"];
+    let mut found = code_lines("core/replica/src/replica", |line| line.contains("StorageTask::"));
+    let allowed = ["core/replica/src/replica/storage", "core/replica/src/replica/tests"];
     found.retain(|line| !allowed.iter().any(|path| line.starts_with(path)));
-    assert_none(&found, "decide this in core/src/replica/storage");
+    assert_none(&found, "decide this in core/replica/src/replica/storage");
 }
 
 #[test]
 fn only_blocks_compress() {
-    let mut found = code_lines("core/src", |line| words(line).any(|word| word == "lz4_flex"));
-    found.retain(|line| !line.starts_with("core/src/blocks.rs:"));
-    assert_none(&found, "use core/src/blocks.rs, so that `cargo xtask costs` counts the bytes");
+    let mut found = code_lines("core", |line| words(line).any(|word| word == "lz4_flex"));
+    found.retain(|line| !line.starts_with("core/store/src/blocks.rs:"));
+    assert_none(
+        &found,
+        "use core/store/src/blocks.rs, so that `cargo xtask costs` counts the bytes",
+    );
 }
 
 #[test]
 fn the_planner_knows_nothing_of_kubernetes() {
-    let found = code_lines("core/src/client", |line| {
+    let found = code_lines("core/admin/src/plan", |line| {
         line.contains("/registry") || line.to_lowercase().contains("kubernetes")
     });
-    assert_none(&found, "put this into display/src/kubernetes");
+    assert_none(&found, "put this into core/admin/src/kubernetes");
 }
 
 #[test]
-fn top_level_modules_form_no_cycle() {
+fn sibling_modules_form_no_cycle() {
     let mut found = Vec::new();
     for root in crate_roots() {
-        for cycle in imports::cycles(&imports_of(&root)) {
-            found.push(format!("a cycle in {root}:"));
-            found.extend(cycle.iter().map(|import| format!("    {import}")));
+        for parent in parents_in(&root) {
+            let parent = Vec::from_iter(parent.split('/').filter(|name| !name.is_empty()));
+            let imports = imports_within(&root, &parent);
+            for cycle in imports::cycles(&imports) {
+                found.push(format!("a cycle in {root}:"));
+                found.extend(cycle.iter().map(|import| format!("    {import}")));
+            }
         }
     }
     assert_none(&found, "move what the modules share into the lower one, or into a new one");
@@ -124,30 +108,37 @@ fn top_level_modules_form_no_cycle() {
 
 #[test]
 fn packages_depend_on_each_other_in_one_direction() {
-    // Each directory, and the packages that it may use, without the prefix `raft-kv-`.
+    // Each directory, and the packages that it may use, without the prefix `raft-kv-`. Cargo holds
+    // the code to the manifests, and this test holds the manifests to the picture in
+    // ARCHITECTURE.md.
+    let node = "consensus protocol store log replica";
     let allowed = [
-        ("bench", "core etcd-api net client cli launcher bench-data"),
-        ("bench/core", "core testbed bench-data"),
+        ("bench", "protocol etcd-api net client cli launcher bench-data"),
+        ("bench/core", &format!("{node} testbed bench-data")),
         ("bench/costs", "etcd-api launcher core-bench"),
         ("bench/data", ""),
         ("consensus", ""),
-        ("core", "consensus"),
-        ("sim", "core check"),
+        ("core/protocol", "consensus"),
+        ("core/store", "protocol"),
+        ("core/log", "consensus protocol store"),
+        ("core/replica", "consensus protocol store log"),
+        // Only its tests use the store.
+        ("core/admin", "protocol store"),
+        ("sim", &format!("{node} admin check")),
         // The checker of traces must share no logic with the Raft that it can check.
         ("sim/check", "text"),
-        ("display", "core"),
         ("etcd-api", ""),
         ("native/text", ""),
-        ("native/net", "core text"),
+        ("native/net", "protocol text"),
         // Only its doctest uses the server.
-        ("native/client", "core net server"),
-        ("native/backup", "core etcd-api net client text"),
-        ("native/server", "core etcd-api net client backup"),
-        ("native/cli", "core display etcd-api net client backup text"),
-        ("native", "core display net client backup server cli text"),
-        ("web", "core display sim check testbed"),
-        ("tests", "core display etcd-api sim net client backup server cli launcher site testbed"),
-        ("tests/testbed", "core"),
+        ("native/client", "protocol net server"),
+        ("native/backup", "consensus protocol store log etcd-api net client text"),
+        ("native/disk", &format!("{node} net backup")),
+        ("native/server", &format!("{node} etcd-api net client backup disk")),
+        ("native/cli", "protocol store log admin etcd-api net client backup text"),
+        ("native", "consensus protocol admin net client backup server cli text"),
+        ("web", &format!("{node} admin sim check testbed")),
+        ("tests/testbed", node),
         ("tests/launcher", ""),
         ("tests/site", ""),
         ("xtask", ""),
@@ -168,9 +159,10 @@ fn packages_depend_on_each_other_in_one_direction() {
 #[test]
 fn libraries_build_nothing_that_only_others_need() {
     for (package, forbidden) in [
-        ("raft-kv-client", "raft-kv-server argon2 bcrypt rcgen tonic"),
+        ("raft-kv-client", "raft-kv-store argon2 bcrypt rcgen tonic"),
         ("raft-kv-server", "clap toml saphyr jiff object_store reqwest age zstd rcgen"),
-        ("raft-kv-cli", "raft-kv-server"),
+        ("raft-kv-cli", "raft-kv-replica"),
+        ("raft-kv-admin", "raft-kv-store"),
     ] {
         let tree = cargo(&format!("tree --locked --edges normal,build --prefix none -p {package}"));
         for name in tree.lines().filter_map(|line| line.split(' ').next()) {
@@ -180,6 +172,26 @@ fn libraries_build_nothing_that_only_others_need() {
             );
         }
     }
+}
+
+#[test]
+fn the_client_links_few_of_our_lines() {
+    let tree = cargo("tree --locked --edges normal --prefix none -p raft-kv-client");
+    let paths = tree.lines().filter_map(|line| line.split_once(" (/")?.1.split(')').next());
+    let sources = BTreeSet::from_iter(paths.map(|path| Path::new("/").join(path).join("src")));
+    let mut linked = files(&["rs"]);
+    linked.retain(|file| sources.iter().any(|source| file.starts_with(source)));
+    let lines: usize = linked.iter().map(|file| read(file).lines().count()).sum();
+    assert!((1..=24_000).contains(&lines), "{lines} lines; move what only a node needs upwards");
+}
+
+#[test]
+fn the_examples_import_only_the_client_and_the_embedded_node() {
+    let is_internal = |word: &str| {
+        word.starts_with("raft_kv") && !["raft_kv_client", "raft_kv_server"].contains(&word)
+    };
+    let found = code_lines("examples", |line| words(line).any(is_internal));
+    assert_none(&found, "export this from raft-kv-client");
 }
 
 /// Cargo enables the features that the selected packages need, and builds a crate again whenever
@@ -192,13 +204,16 @@ fn the_core_and_the_simulator_are_built_alike_for_any_selection_of_packages() {
         Vec::from_iter(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()))
     };
     let (workspace, wasm) = ("--workspace", "--target wasm32-unknown-unknown -p raft-kv-web");
-    for (least, most) in
-        [("-p raft-kv-core", workspace), ("-p raft-kv-sim", workspace), (wasm, wasm)]
-    {
+    for (least, most) in [
+        ("-p raft-kv-protocol", workspace),
+        ("-p raft-kv-replica", workspace),
+        ("-p raft-kv-sim", workspace),
+        (wasm, wasm),
+    ] {
         let most = crates(most);
         let mut different = crates(&format!("{least} --edges normal,build"));
         different.retain(|line| !most.contains(line));
-        let advice = "other packages enable more features of these; see core/Cargo.toml";
+        let advice = "other packages enable more features of these; see core/protocol/Cargo.toml";
         assert_none(&different, &format!("with `{least}`: {advice}"));
     }
 }
@@ -212,10 +227,9 @@ fn layers_of_the_page_import_only_lower_layers() {
 #[test]
 fn layers_of_the_server_import_only_lower_layers() {
     let layers = [
-        "background error memory metrics throttle view",
-        "descriptors fatal identity options",
+        "memory metrics options view",
         "settings",
-        "net storage",
+        "net",
         "budget",
         "inbox",
         "transport",
@@ -225,26 +239,28 @@ fn layers_of_the_server_import_only_lower_layers() {
         "data_dir embed testing",
     ];
     assert_layers("native/server/src/lib.rs", &layers);
-    let named = code_lines("native/server/src/transport", |line| line.contains("storage::"));
+    let named = code_lines("native/server/src/transport", |line| {
+        ["log::", "files::", "startup::", "transfer::"]
+            .iter()
+            .any(|module| line.contains(&format!("raft_kv_disk::{module}")))
+    });
     assert_none(&named, "only the driver joins the network to the disk");
 }
 
 #[test]
-fn only_the_storage_module_touches_files() {
+fn the_server_leaves_the_files_to_the_disk() {
     let touching = code_lines("native/server/src", |line| {
         line.contains("std::fs") || line.contains("tokio::fs")
     });
     // A Unix socket has a file of its own, outside the data directory.
-    let disk = ["storage/", "net/unix.rs"];
-    let touching = outside(touching, &disk);
-    assert_none(&touching, "file access belongs in the storage module");
+    let touching = outside(touching, &["net/unix.rs"]);
+    assert_none(&touching, "file access belongs in native/disk");
 }
 
 #[test]
 fn only_the_network_modules_of_a_node_touch_sockets() {
     let sockets = ["TcpStream", "TcpListener", "UdpSocket", "UnixStream", "UnixListener"];
-    let touching =
-        code_lines("native/server/src", |line| sockets.iter().any(|socket| line.contains(socket)));
+    let touching = node_lines(|line| sockets.iter().any(|socket| line.contains(socket)));
     let network = ["net/", "transport/", "api/"];
     assert_none(
         &outside(touching, &network),
@@ -255,13 +271,13 @@ fn only_the_network_modules_of_a_node_touch_sockets() {
 #[test]
 fn the_server_leaves_the_process_to_its_program() {
     let global = ["process::exit", "process::abort", "tokio::signal", "set_hook", "set_global"];
-    let found = code_lines("native/server/src", |line| global.iter().any(|it| line.contains(it)));
+    let found = node_lines(|line| global.iter().any(|it| line.contains(it)));
     assert_none(&found, "a node can be embedded; set its `Fatal`, or move this to the binary");
 }
 
 #[test]
 fn only_the_driver_owns_the_replica() {
-    let naming = code_lines("native/server/src", |line| words(line).any(|word| word == "Replica"));
+    let naming = node_lines(|line| words(line).any(|word| word == "Replica"));
     assert_none(
         &outside(naming, &["node.rs", "driver.rs", "view.rs"]),
         "only the driver owns the replica; send it an input",
@@ -271,7 +287,8 @@ fn only_the_driver_owns_the_replica() {
 #[test]
 fn the_simulator_gives_the_core_every_kind_of_input_that_a_real_node_does() {
     let simulated = core_inputs_named_in("sim/src");
-    let real = core_inputs_named_in("native/server/src");
+    let real =
+        &core_inputs_named_in("native/server/src") | &core_inputs_named_in("native/disk/src");
     assert!(
         real.contains("StorageInput::CheckpointCommitted"),
         "the search has found too little: {real:?}"
@@ -367,6 +384,18 @@ fn imports_within(crate_root: &str, parent: &[&str]) -> Vec<Import> {
     imports::within(Path::new(crate_root), parent, &read)
 }
 
+/// The modules that have a folder of children, as paths from `crate_root`. The root's is empty.
+/// Only a library is searched below its root.
+fn parents_in(crate_root: &str) -> BTreeSet<String> {
+    let mut parents = BTreeSet::from([String::new()]);
+    if let Some(dir) = crate_root.strip_suffix("lib.rs") {
+        let folders = files(&["rs"]).into_iter().filter_map(|file| Some(relative(file.parent()?)));
+        let modules = folders.filter(|folder| root().join(format!("{folder}.rs")).exists());
+        parents.extend(modules.filter_map(|folder| Some(folder.strip_prefix(dir)?.to_owned())));
+    }
+    parents
+}
+
 /// The root files of the workspace's libraries, binaries, tests, examples and benchmarks.
 fn crate_roots() -> Vec<String> {
     let metadata = cargo("metadata --no-deps --format-version 1");
@@ -400,6 +429,11 @@ fn code_lines(dir: &str, matches: impl Fn(&str) -> bool) -> Vec<String> {
         .into_iter()
         .filter(|found| found.starts_with(&inside) || found.starts_with(&module_file))
         .collect()
+}
+
+/// The matching lines of the server and of its disk.
+fn node_lines(matches: impl Fn(&str) -> bool) -> Vec<String> {
+    ["native/server/src", "native/disk/src"].map(|dir| code_lines(dir, &matches)).concat()
 }
 
 /// Drops the matches that are in these files and directories of native/server/src.

@@ -7,6 +7,7 @@ mod etcd;
 mod markers;
 mod offline;
 mod ports;
+mod report;
 mod restore;
 mod restore_source;
 mod restore_target;

@@ -21,6 +21,7 @@ pub(crate) mod requests;
 pub(crate) mod scripted_watcher;
 pub(crate) mod store_client;
 pub(crate) mod undoer;
+mod unusual;
 pub(crate) mod visitor;
 pub(crate) mod watch_client;
 

@@ -1,7 +1,8 @@
 //! Finds the imports between the children of one module, and cycles among them.
 //!
 //! A module can reach its sibling only through their parent, so it is enough to follow the paths
-//! that begin with `crate`, or with enough `super`s. Unit tests count too.
+//! that begin with `crate`, or with enough `super`s. Unit tests do not count, because nothing
+//! imports them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -96,10 +97,16 @@ impl Scan<'_> {
                         self.origins.insert(name.to_owned(), name.to_owned());
                     }
                     let (module, dir) = ([module, &[name]].concat(), dir.join(name));
+                    let is_relevant = name != "tests"
+                        && (module.starts_with(self.parent) || self.parent.starts_with(&module));
                     if next == "{" {
                         let body = at + 2..at + 2 + block_len(&tokens[at + 2..]);
                         at = body.end;
-                        self.block(file, &dir, &module, &tokens[body.clone()], &lines[body]);
+                        if is_relevant {
+                            self.block(file, &dir, &module, &tokens[body.clone()], &lines[body]);
+                        }
+                    } else if !is_relevant {
+                        path_attribute = None;
                     } else if let Some(path) = path_attribute.take() {
                         let file = file.with_file_name(path);
                         self.file(&file, &file.with_file_name(""), &module);
@@ -248,7 +255,7 @@ fn a_cycle_is_found_however_the_import_is_written() {
         "use crate::Alias;",
         "use crate::*; type T = One;",
         "fn f<'a>() { g('\"', crate::b::h::<crate::One>()) }",
-        "mod tests { use super::super::super::a; }",
+        "mod child { use super::super::super::a; }",
     ] {
         assert_eq!(cycle(code), ["a.rs:1: a imports b", "x/inner.rs:1: b imports a"], "{code}");
     }
@@ -256,7 +263,8 @@ fn a_cycle_is_found_however_the_import_is_written() {
         "/// [`crate::a`]\n/* crate::a */",
         r##"f("\"crate::a", r#""crate::a"#);"##,
         "use crate::{ab, b::a}; use super::a;",
-        "mod tests { use super::super::a; }",
+        "mod child { use super::super::a; }",
+        "mod tests { use crate::a; }",
     ] {
         assert!(cycle(code).is_empty(), "{code}");
     }

@@ -2,6 +2,7 @@
 //! breaks or why it is stuck.
 
 pub mod diagram;
+pub mod filter;
 pub mod findings;
 pub mod lines;
 mod reader;

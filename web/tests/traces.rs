@@ -4,8 +4,9 @@ use raft_kv_check::{Cause, Rule};
 use raft_web::learn::catalog::SECTIONS;
 use raft_web::render::vnode::VNode;
 use raft_web::trace::diagram::Page;
+use raft_web::trace::filter;
+use raft_web::trace::filter::Filter;
 use raft_web::trace::findings;
-use raft_web::trace::lines::{self, Filter};
 use raft_web::trace::replay::{Opening, Replay, time_of};
 use raft_web::trace::samples::SAMPLES;
 use raft_web::trace::scene::scene;
@@ -83,7 +84,7 @@ fn own_lines_stand_between_the_events_and_can_be_searched() {
     assert_eq!(numbers("", Some(2)), [4, 6, 8, 9, 10]);
     assert_eq!(numbers("OWN w", None), [6]);
     assert_eq!(numbers("term 1, raft.go", None), [5]);
-    assert_eq!(lines::text(&replay, &replay.lines.all[2]), "my own words");
+    assert_eq!(filter::text(&replay, &replay.lines.all[2]), "my own words");
     assert_eq!(replay.lines.find(None, 7), Some(3));
 }
 

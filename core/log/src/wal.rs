@@ -32,13 +32,15 @@ mod record;
 mod replay;
 mod segment;
 pub mod snapshot;
+mod tail;
 mod writer;
 
 pub use index::{LogIndex, LogRange, LogRetention, Run};
 pub use rebuild::Rebuild;
 pub use rebuild::command_of;
-pub use replay::{Replay, ReplayError, Replayed, Tail, replay};
+pub use replay::{Replay, ReplayError, Replayed, replay};
 pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
+pub use tail::Tail;
 pub use writer::Wal;
 
 use raft_kv_consensus::{Entry, HardState, SnapshotMeta};

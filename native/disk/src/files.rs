@@ -1,12 +1,13 @@
 //! The files of a data directory apart from the log, and the operations that all files share.
 //!
-//! [`datadir`] has the durable file operations, [`layout`] the place of the files, and `name` their
-//! names. [`data`] has the files that a checkpoint lists, and [`undo`] the marker of the undo
-//! history. [`reads`] repeats the reads that fail. [`node_history`] keeps the node's events and
-//! samples. `lock` keeps other hosts out.
+//! [`datadir`] locks and opens the directory, `durable` has the file operations, [`layout`] the
+//! place of the files, and `name` their names. [`data`] has the files that a checkpoint lists, and
+//! [`undo`] the marker of the undo history. [`reads`] repeats the reads that fail. [`node_history`]
+//! keeps the node's events and samples. `lock` keeps other hosts out.
 
 pub mod data;
 pub mod datadir;
+pub(crate) mod durable;
 pub mod layout;
 mod lock;
 pub(super) mod name;

@@ -2,16 +2,16 @@
 //!
 //! [`recovery`] reads the log and the checkpoint, detects corruption and repairs the effects of a
 //! crash. [`wal_dir`] keeps the log on another disk, and [`etcd_directory`] recognizes etcd's data.
-//! [`quarantine`] finds the files that an earlier start has set aside. The other modules give a
-//! meaning to the [`markers`], with which a start or an operator tells a later start something.
+//! The other modules give a
+//! meaning to the [markers](crate::markers), with which a start or an operator tells a later start
+//! something.
 
 pub mod confirmation;
 pub mod etcd_directory;
 pub mod halt;
 pub mod labels;
-pub mod markers;
 pub mod permission;
-pub mod quarantine;
 pub mod recovery;
+pub mod restored;
 pub mod succession;
 pub mod wal_dir;

@@ -5,6 +5,7 @@
 //! directories of stopped nodes, and [`replace`] keeps the data that a restore replaces.
 
 pub mod backup;
+pub mod conversion;
 pub mod export;
 pub mod import;
 pub mod outgoing;

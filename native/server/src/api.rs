@@ -10,6 +10,7 @@
 pub(crate) mod admission;
 pub(crate) mod auth;
 pub(crate) mod backup_stream;
+mod body;
 pub(crate) mod etcd;
 pub(crate) mod http;
 mod init;
@@ -22,7 +23,7 @@ pub(crate) mod server;
 pub(crate) mod standby;
 pub(crate) mod websocket;
 
-use crate::budget::turns::Turns;
+use crate::budget::slice::Turns;
 use crate::budget::{MemoryBudget, Tenant};
 use crate::driver::{self, observers::Observers};
 use crate::inbox::{CallContext, Inbox, Responder, WatchStream};

@@ -8,6 +8,7 @@
 mod account;
 mod consumers;
 pub(crate) mod meter;
+pub(crate) mod slice;
 pub(crate) mod turns;
 
 pub(crate) use account::{Account, Charge, CurrentAccount};

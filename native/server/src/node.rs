@@ -44,11 +44,13 @@ use raft_kv_disk::fatal::Fatal;
 use raft_kv_disk::files::node_history::Recorder;
 use raft_kv_disk::identity::{Identity, random};
 use raft_kv_disk::log::writer::{self, DiskState, OpenLog, WriterHandle};
-use raft_kv_disk::startup::markers::Marker;
+use raft_kv_disk::markers::Marker;
+use raft_kv_disk::quarantine;
+use raft_kv_disk::startup::permission;
 use raft_kv_disk::startup::recovery::Opened;
-use raft_kv_disk::startup::{permission, quarantine};
+use raft_kv_disk::startup::restored;
 use raft_kv_disk::system::limits::{MEMORY_BYTES_DEFAULT, memory_bytes};
-use raft_kv_disk::transfer::{import, upload};
+use raft_kv_disk::transfer::upload;
 use raft_kv_log::wal::{SEGMENT_BYTES, Wal};
 use raft_kv_net::address::{host_and_port, is_loopback};
 use raft_kv_net::clock::Clock;
@@ -501,7 +503,7 @@ fn restore(
         incarnation,
         initial_members: initial_members.collect(),
         bootstrap_delay: Some(link::Settings::new(&options.timing).redial_delay_max()),
-        is_restored: import::is_restored(&options.data_dir),
+        is_restored: restored::is_restored(&options.data_dir),
         is_unconfirmed,
         no_duplicates: true,
         seed: random()?,

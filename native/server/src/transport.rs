@@ -13,13 +13,16 @@ pub(crate) mod accept;
 pub(crate) mod announce;
 pub(crate) mod authenticate;
 pub(crate) mod dial;
+pub(crate) mod fencing;
 pub(crate) mod handshake;
 pub(crate) mod links;
 pub(crate) mod probe;
+mod proofs;
 pub(crate) mod resolver;
 pub(crate) mod source;
+pub(crate) mod state;
 
-pub(crate) use links::Transport;
+pub(crate) use state::Transport;
 
 /// The HTTP path at which a node accepts peer connections.
 pub const PEER_PATH: &str = "/v1/peer";

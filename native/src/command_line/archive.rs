@@ -1,17 +1,12 @@
 //! `raft-kv inspect` for the URL of an archive, and the runtime that reading one needs.
 
-use super::offline::Report;
+use crate::command_line::report::Report;
 use crate::error::ExitError;
-use raft_kv_backup::archive::{TimelineSummary, is_url};
-use raft_kv_backup::{Backup, BackupError, Checksum, Progress};
-use raft_kv_cli::shared::{ArchiveArgs, EXIT_IDENTITY, time_and_age};
-use raft_kv_net::clock::format_time;
-use raft_kv_protocol::api::{Moment, Point};
-use raft_kv_protocol::id::Revision;
+use raft_kv_backup::archive::TimelineSummary;
+use raft_kv_backup::{BackupError, Progress};
+use raft_kv_cli::shared::{ArchiveArgs, time_and_age};
 use raft_kv_protocol::text::{shell, size};
-use raft_kv_protocol::time::UnixTime;
 use serde_json::json;
-use std::path::Path;
 use std::{panic, thread};
 
 /// Runs `work` on a runtime of its own, because the caller may be inside another.

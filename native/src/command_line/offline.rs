@@ -2,8 +2,8 @@
 //! `set-aside` and [`restore`](super::restore).
 
 use super::archive;
-use super::restore::refusal;
 use super::restore::{self, Restore};
+use crate::command_line::report::{HashCheck, Report, refusal};
 use crate::error::ExitError;
 use clap::{Args, Subcommand};
 use raft_kv_admin::escape;
@@ -120,23 +120,6 @@ enum FormatArg {
     RaftKv,
     /// For etcdutl snapshot restore, and for raft-kv restore
     Etcd,
-}
-
-/// The option of all subcommands that read a file. It has the name that it has in etcdutl.
-#[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct HashCheck {
-    /// Accept the file member/snap/db of a stopped etcd. It has no checksum, and can lack the last
-    /// writes in etcd's WAL. A file with a wrong checksum is still refused
-    #[arg(long)]
-    pub(super) skip_hash_check: bool,
-}
-
-/// The result of a subcommand, for scripts and for people.
-pub(super) struct Report {
-    pub(super) json: Value,
-    pub(super) lines: Vec<String>,
-    /// Makes the subcommand fail after it has printed the rest.
-    pub(super) error: Option<ExitError>,
 }
 
 impl Command {

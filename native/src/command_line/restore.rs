@@ -3,23 +3,23 @@
 //! Every check precedes the first change, so a refusal leaves the directory as it was.
 
 use super::archive;
-use super::offline::{HashCheck, Report};
 use super::restore_source::{PeerTlsArgs, check_has_no_leader};
 use super::restore_target::{Target, TargetArgs};
+use crate::command_line::report::{HashCheck, Report, refusal};
 use crate::error::ExitError;
 use clap::Args;
 use raft_kv_admin::escape;
 use raft_kv_backup::source::{Loaded, Place};
 use raft_kv_backup::{Backup, Progress, Summary};
 use raft_kv_cli::shared::{
-    ArchiveArgs, EXIT_IDENTITY, IntentArgs, LossArgs, MomentArgs, Refusal, RevisionArgs,
-    check_source, describe_source, time_and_age,
+    ArchiveArgs, IntentArgs, LossArgs, MomentArgs, Refusal, RevisionArgs, check_source,
+    describe_source, time_and_age,
 };
 use raft_kv_consensus::Member;
 use raft_kv_net::clock::format_time;
 use raft_kv_protocol::announcement::{Intent, Succession};
 use raft_kv_protocol::api::Moment;
-use raft_kv_protocol::id::{ClusterId, Incarnation, Index, NodeId, Revision};
+use raft_kv_protocol::id::{ClusterId, Incarnation, Index, NodeId};
 use raft_kv_protocol::text::shell;
 use raft_kv_server::data_dir::{self, Comparison, Occupant};
 use serde_json::json;
@@ -276,8 +276,4 @@ fn start_command(target: &Target) -> String {
         let list = shell::word(target.addresses.join(","));
         format!("raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap")
     }
-}
-
-pub(super) fn refusal(message: String) -> ExitError {
-    ExitError { exit: EXIT_IDENTITY, message }
 }

@@ -2,7 +2,7 @@
 
 use crate::model::validity::{CLIENT_TOKEN_KEY, NAME_BYTES_MAX, accepts_certificates};
 use crate::random::Random;
-use crate::workload::requests::unusual_keys;
+use crate::workload::unusual::unusual_keys;
 use raft_kv_protocol::api::{
     Access, AuthChange, AuthQuery, Caller, KeyRange, Name, Permission, ROOT, Secret,
 };

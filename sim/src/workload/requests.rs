@@ -10,6 +10,7 @@ use crate::model::contains;
 use crate::model::validity::conflict;
 use crate::options::{FuzzOptions, TTL_MAX};
 use crate::random::Random;
+use crate::workload::unusual::{unusual_key, unusual_keys};
 use raft_kv_protocol::api::{
     BackupRecord, ChangeQuery, Compare, Delete, Item, KeyRange, Moment, Op, Put, Range, Read,
     Relation, RevisionBounds, SortBy, Target, Txn, Watch, Write,
@@ -22,10 +23,6 @@ use raft_kv_store::Store;
 /// The keys that these requests write. They sort before the keys of the single-key clients, whose
 /// linearizability check must know every write to its keys.
 const KEYS: [&str; 6] = ["a", "a/1", "a/2", "b", "b/1", "c"];
-
-/// The empty key, the lowest and highest bytes, and the direct neighbours of other keys.
-const UNUSUAL_KEYS: [&[u8]; 9] =
-    [b"", b"\0", b"\0\0", b"a\0", b"a\xff", b"a\xff\xff", b"\xfe\xff", b"\xff", b"\xff\xff"];
 
 /// Generates requests near the state that a client has last seen, so that most of them succeed and
 /// some hit a boundary.
@@ -351,28 +348,5 @@ impl<'a> Generator<'a> {
             no_puts: self.one_in(8),
             no_deletes: self.one_in(8),
         }
-    }
-}
-
-/// A binary key, or a long one. Long keys differ only at their end, and have lengths on both sides
-/// of what the store keeps inline.
-fn unusual_key(random: &mut Random) -> Bytes {
-    if random.below(3) > 0 {
-        return Bytes::copy_from_slice(random.pick(&UNUSUAL_KEYS));
-    }
-    let any = random.between(1, 130) as usize;
-    let mut key = vec![b'b'; random.pick(&[15, 16, 21, 22, any])];
-    key.push(random.pick(&[0, b'b', 0xff]));
-    key.into()
-}
-
-/// Any kind of range with unusual bounds. It may be empty or reversed.
-pub(super) fn unusual_keys(random: &mut Random) -> KeyRange {
-    let start = unusual_key(random);
-    match random.below(5) {
-        0 => KeyRange::Key(start),
-        1 => KeyRange::Prefix(start),
-        2 => KeyRange::From(start),
-        _ => KeyRange::Between { start, end: unusual_key(random) },
     }
 }

@@ -3,11 +3,13 @@
 //! Time runs down. Each node has a vertical lane, and a message is an arrow from the line that
 //! sends it to the line that receives it, so the diagram needs no axis but the line numbers.
 
-use super::lines::{self, Filter, Line};
+use super::filter;
+use super::lines::Line;
 use super::replay::Replay;
 use crate::render::format::term_class;
 use crate::render::vnode::VNode;
 use crate::simulation::role::RoleSpan;
+use crate::trace::filter::Filter;
 use crate::view::geometry::Point;
 use raft_kv_check::{Body, Event, NodeId, duration};
 use std::collections::BTreeSet;
@@ -62,7 +64,7 @@ impl Page<'_> {
                 .set("tabindex", "-1")
                 .child(VNode::of("span", "line-number").text(line.number.to_string()))
                 .child(VNode::of("span", "line-time").text(time))
-                .child(VNode::of("span", "line-text").text(lines::text(self.replay, line)));
+                .child(VNode::of("span", "line-text").text(filter::text(self.replay, line)));
             VNode::of("li", class)
                 .key(row as u64)
                 .flag("aria-current", row == self.replay.row())
@@ -199,7 +201,7 @@ impl Page<'_> {
 pub fn current_line(replay: &Replay) -> Vec<VNode> {
     let trace = replay.trace();
     let line = &replay.lines.all[replay.row()];
-    let mut parts = vec![VNode::new("span").text(lines::text(replay, line))];
+    let mut parts = vec![VNode::new("span").text(filter::text(replay, line))];
     if line.is_event() {
         let step = line.step as usize;
         let node = trace.steps[step].node;

@@ -4,11 +4,11 @@
 //! the top of the scrolling element, and an empty element below them gives it its length.
 
 use super::diagram::Page;
-use super::lines::Filter;
 use super::replay::Replay;
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
 use crate::render::vnode::{VNode, length};
+use crate::trace::filter::Filter;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, HtmlElement};
 

@@ -1,9 +1,10 @@
 //! The controller: opens files and samples, moves the cursor, and draws.
 
+use super::filter;
 use super::reader::{self, Reader};
 use super::replay::{Opening, Output, Replay, STEP_US, time_of};
 use super::samples::{self, DOWNLOADS, SAMPLES};
-use super::{diagram, findings, lines, scene};
+use super::{diagram, findings, scene};
 use crate::browser::dom::{self, Result};
 use crate::browser::files::{self, Texts};
 use crate::browser::handle::Handle;
@@ -261,7 +262,7 @@ impl TraceTab {
         dom::set_text(&dom::find(&self.root, "#clock")?, &replay.place());
         dom::set_flag(&dom::find(&self.root, "#play")?, "data-playing", is_playing)?;
         if !is_playing {
-            notice::announce(&lines::text(replay, &replay.lines.all[replay.row()]))?;
+            notice::announce(&filter::text(replay, &replay.lines.all[replay.row()]))?;
         }
         self.draw_lines()
     }

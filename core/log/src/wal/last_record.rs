@@ -12,7 +12,7 @@
 //! damaged, or a single bit is wrong in the header's sector and before the record's last bytes.
 
 use crate::wal::record::{self, Body, HEADER_BYTES, POSITION_OFFSET, VERSION};
-use crate::wal::replay::Tail;
+use crate::wal::tail::Tail;
 
 /// The smallest unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;

@@ -1,8 +1,9 @@
 //! Turns writes into disk operations: appends records, and opens and retires segments.
 
 use crate::wal::record::{self, Body};
-use crate::wal::replay::{Replayed, Tail};
+use crate::wal::replay::Replayed;
 use crate::wal::segment::{Owner, SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::wal::tail::Tail;
 use crate::wal::{DiskWrite, Op};
 use raft_kv_consensus::internal::injected::{Bug, injected};
 use raft_kv_consensus::{HardState, SnapshotMeta};

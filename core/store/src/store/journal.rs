@@ -48,6 +48,7 @@ mod manifest;
 mod page;
 mod read;
 mod size;
+mod span;
 mod tables;
 pub mod undo;
 

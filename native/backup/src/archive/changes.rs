@@ -2,8 +2,9 @@
 
 use crate::archive::Archive;
 use crate::archive::catalog::{Timeline, describe};
+use crate::archive::failure::Failure;
 use crate::archive::listing::Scope;
-use crate::archive::replay::{Cursor, Failure};
+use crate::archive::replay::Cursor;
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
 use raft_kv_protocol::api::{ChangePage, ChangeQuery, Lineage, Moment, Point, StampedChange};

@@ -3,8 +3,8 @@
 use crate::archive::Archive;
 use crate::archive::catalog::Full;
 use crate::archive::envelope::CONTENT_BYTES;
+use crate::archive::failure::Failure;
 use crate::archive::name::{Kind, TimelineId};
-use crate::archive::replay::Failure;
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
 use crate::scratch::Scratch;

@@ -5,8 +5,8 @@
 
 use crate::archive::Archive;
 use crate::archive::catalog::{Catalog, Timeline, TimelineSummary, is_after};
+use crate::archive::failure::Failure;
 use crate::archive::name::TimelineId;
-use crate::archive::replay::Failure;
 use crate::error::{BackupError, ErrorKind};
 use raft_kv_protocol::api::{Moment, Point};
 use raft_kv_protocol::id::{Index, Revision};

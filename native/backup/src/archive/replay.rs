@@ -3,6 +3,7 @@
 use crate::archive::bucket::Listed;
 use crate::archive::catalog::{Chain, StoredSegment, Timeline, describe, is_after, nearest};
 use crate::archive::envelope::Unreadable;
+use crate::archive::failure::Failure;
 use crate::archive::full::spill_error;
 use crate::archive::listing::Scope;
 use crate::archive::{Archive, name};
@@ -46,47 +47,6 @@ pub struct Restored {
     pub highest_revision: Revision,
     /// The timelines that were passed over, and the corrupt objects that were not needed.
     pub warnings: Vec<String>,
-}
-
-/// Why a replay has ended early.
-pub(crate) enum Failure {
-    /// This object is useless, but others may have the same content.
-    Object {
-        name: String,
-        fault: String,
-    },
-    /// This object is for other keys.
-    NoKey {
-        name: String,
-    },
-    Fatal(BackupError),
-}
-
-impl Failure {
-    pub(crate) fn of(object: &Listed, fault: &str) -> Self {
-        Self::Object { name: object.name.clone(), fault: format!("{} {fault}", object.name) }
-    }
-
-    /// The name of the useless object and its fault.
-    ///
-    /// # Errors
-    /// No other object could help.
-    pub(crate) fn into_fault(self) -> Result<(String, String), BackupError> {
-        match self {
-            Self::Object { name, fault } => Ok((name, fault)),
-            Self::NoKey { name } => Err(ErrorKind::Usage.because(format!(
-                "{name} is encrypted for a key that was not given; give the file with the private \
-                 key as --identity"
-            ))),
-            Self::Fatal(error) => Err(error),
-        }
-    }
-}
-
-impl From<BackupError> for Failure {
-    fn from(error: BackupError) -> Self {
-        Self::Fatal(error)
-    }
 }
 
 /// Checks that a time is known to stand for the state of `store`. `replaced_at` is the time of the

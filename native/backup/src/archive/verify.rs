@@ -2,8 +2,8 @@
 
 use crate::archive::Archive;
 use crate::archive::catalog::{Chain, Timeline, TimelineSummary, describe};
+use crate::archive::failure::Failure;
 use crate::archive::listing::Scope;
-use crate::archive::replay::Failure;
 use crate::error::BackupError;
 use crate::progress::Progress;
 use raft_kv_log::wal::Snapshot;

@@ -12,7 +12,8 @@
 
 use crate::descriptors;
 use crate::files::SYNC_BYTES;
-use crate::files::datadir::{DataDir, create_private, is_full, sync_directory};
+use crate::files::datadir::DataDir;
+use crate::files::durable::{create_private, is_full, sync_directory};
 use crate::files::name::{Name, file_name, own_files};
 use crate::files::reads::{Reads, is_missing, repeat_offline};
 use crate::files::reserve::{Backed, Reserve};

@@ -23,24 +23,22 @@
 
 use crate::descriptors;
 use crate::error::NodeError;
+use crate::files::durable::{
+    DIRECTORY_MODE, FILE_MODE, create_directory, create_private, io_error, is_full, is_present,
+    modified_at,
+};
 use crate::files::layout;
 use crate::files::lock::{MemberLock, lock_error};
 use crate::files::name::{IDENTITY, Name, RESERVE, WAL_LINK, own_files};
 use crate::identity::Identity;
-use crate::system::limits::modified_at;
 use raft_kv_protocol::id::EntryId;
 use raft_kv_protocol::time::UnixTime;
-use rustix::fs::OFlags;
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tracing::warn;
-
-/// Files and directories are for their owner alone, because they hold all keys and values.
-pub(crate) const FILE_MODE: u32 = 0o600;
-pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 
 /// The permission bits of the group and of other users.
 const SHARED_BITS: u32 = 0o077;
@@ -314,49 +312,6 @@ pub fn create_empty(path: &Path) -> Result<(), NodeError> {
     if path.exists() { layout::check(path) } else { DataDir::create(path).map(drop) }
 }
 
-/// Whether a file, a directory or a link has the name `path`. Unlike [`Path::exists`], this does
-/// not take an error for absence, so a caller may replace or delete data if it returns `false`.
-pub(crate) fn is_present(path: &Path) -> io::Result<bool> {
-    match path.symlink_metadata() {
-        Ok(_) => Ok(true),
-        Err(error) => match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Ok(false),
-            _ => Err(error),
-        },
-    }
-}
-
-/// Makes earlier creations, renames and deletions in the directory `path` durable.
-pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
-}
-
-/// Durably creates a directory that only its owner can access, unless it exists.
-pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
-    if !path.is_dir() {
-        DirBuilder::new().mode(DIRECTORY_MODE).create(path)?;
-    }
-    sync_directory(raft_kv_backup::file::parent(path))
-}
-
-/// Durably creates the empty file `name` in `dir`.
-pub(crate) fn create_marker(dir: &Path, name: &str) -> io::Result<()> {
-    create_private(&dir.join(name))?.sync_all()?;
-    sync_directory(dir)
-}
-
-/// Creates or truncates a file that only its owner can access. Does not follow a symbolic link.
-pub(crate) fn create_private(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
-    options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE);
-    options.custom_flags(OFlags::NOFOLLOW.bits() as i32);
-    descriptors::retry(|| options.open(path))
-}
-/// Whether `error` means that the disk is full or a quota is exceeded.
-pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
 /// Runs `write`. If the disk is full, deletes one of `spares` and retries once. Copy-on-write file
 /// systems need free space even to overwrite.
 pub(crate) fn retry_if_full(
@@ -371,30 +326,6 @@ pub(crate) fn retry_if_full(
         }
         (written, _) => written,
     }
-}
-
-/// Writes zeros to the byte range `from..to`. Later writes to that range neither allocate blocks
-/// nor change the file's length, so their fsync needs no metadata update.
-pub(crate) fn fill_with_zeros(file: &mut File, from: u64, to: u64) -> io::Result<()> {
-    static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
-    file.seek(SeekFrom::Start(from))?;
-    let mut remaining = to.saturating_sub(from);
-    while remaining > 0 {
-        let chunk = remaining.min(ZEROS.len() as u64);
-        file.write_all(&ZEROS[..chunk as usize])?;
-        remaining -= chunk;
-    }
-    Ok(())
-}
-
-/// The error for an I/O failure at startup. `verb` completes "cannot ... data directory".
-pub(crate) fn io_error(verb: &str, path: &Path, error: &io::Error) -> NodeError {
-    let advice = if is_full(error) {
-        "free some space there, then start the node again"
-    } else {
-        "make it readable and writable or choose another --data-dir"
-    };
-    NodeError::other(format!("cannot {verb} data directory {} ({error}); {advice}", path.display()))
 }
 
 /// Frees up to `bytes` of the reserve in `dir`. Returns whether there was anything to free.

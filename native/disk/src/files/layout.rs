@@ -9,7 +9,7 @@
 //! named `snap`: etcd needs a directory of that name, and fails.
 
 use crate::error::NodeError;
-use crate::files::datadir::{create_marker, io_error};
+use crate::files::durable::{create_marker, io_error};
 use crate::files::name::{IDENTITY, Name, entries};
 use std::io;
 use std::path::{Path, PathBuf};

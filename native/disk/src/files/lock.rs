@@ -6,7 +6,7 @@
 //! place, and locking again conflicts even within one process.
 
 use crate::error::NodeError;
-use crate::files::datadir::io_error;
+use crate::files::durable::io_error;
 use crate::files::layout::SNAP;
 use std::fs::{self, File, Metadata, TryLockError};
 use std::io::ErrorKind::{NotADirectory, NotFound, PermissionDenied, ReadOnlyFilesystem};
@@ -69,7 +69,8 @@ pub(super) fn lock_error(root: &Path, error: TryLockError) -> NodeError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::datadir::{DataDir, create_marker};
+    use crate::files::datadir::DataDir;
+    use crate::files::durable::create_marker;
     use crate::files::layout::member;
     use crate::files::name::IDENTITY;
 

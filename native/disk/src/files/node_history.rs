@@ -8,7 +8,7 @@
 //! log's fsyncs. They survive a crash of the process, but a power loss can take the last of them.
 
 use crate::background;
-use crate::files::datadir::{FILE_MODE, create_private};
+use crate::files::durable::{FILE_MODE, create_private};
 use crate::files::name::IDENTITY;
 use crate::measurements::node_history::SharedNodeHistory;
 use raft_kv_net::clock::wall_time;

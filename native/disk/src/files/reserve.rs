@@ -7,7 +7,8 @@
 //! The program that has filled the disk may still be trying to write. So a checkpoint takes only
 //! what its next write needs, and the space of a deleted file returns to the reserve at once.
 
-use crate::files::datadir::{create_private, is_full, shorten_reserve};
+use crate::files::datadir::shorten_reserve;
+use crate::files::durable::{create_private, is_full};
 use crate::files::name::RESERVE;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::retry_on_intr;

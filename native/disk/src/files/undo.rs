@@ -6,7 +6,8 @@
 //! incarnation, and then either `off` or the index of [`UndoSettings::since`]. A node that has
 //! never turned the history off has no such file.
 
-use crate::files::datadir::{DataDir, is_full};
+use crate::files::datadir::DataDir;
+use crate::files::durable::is_full;
 use crate::identity::Identity;
 use crate::throttle::Throttle;
 use raft_kv_protocol::id::{Index, Revision};

@@ -5,7 +5,8 @@
 //! segments does not wait for allocation, and a full disk is detected while one is left.
 
 use crate::files::DISK_FULL_RETRY;
-use crate::files::datadir::{DataDir, create_private, fill_with_zeros, is_full};
+use crate::files::datadir::DataDir;
+use crate::files::durable::{create_private, fill_with_zeros, is_full};
 use crate::files::name::{Name, own_files};
 use crate::files::reserve::Reserve;
 use crate::system::limits::measure_volume;

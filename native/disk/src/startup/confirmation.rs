@@ -8,10 +8,10 @@
 #![expect(clippy::disallowed_types, reason = "a birth time only identifies a file")]
 
 use crate::error::NodeError;
-use crate::files::datadir::io_error;
+use crate::files::durable::io_error;
 use crate::files::layout::member;
 use crate::files::name::{IDENTITY, Name, own_files};
-use crate::startup::markers::Marker;
+use crate::markers::Marker;
 use crate::startup::recovery::{Content, Inspected};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, Metadata};

@@ -4,12 +4,11 @@
 //! operator can decide what those are worth.
 
 use crate::error::NodeError;
-use crate::files::datadir::{DataDir, io_error};
-use crate::startup::markers::Marker;
-use crate::transfer::export;
-use raft_kv_backup::Progress;
+use crate::files::datadir::DataDir;
+use crate::files::durable::io_error;
+use crate::markers::Marker;
 use raft_kv_net::clock::format_time;
-use raft_kv_protocol::announcement::{Announcement, LastWrite};
+use raft_kv_protocol::announcement::LastWrite;
 use raft_kv_protocol::id::ClusterId;
 use raft_kv_protocol::text::shell;
 use raft_kv_replica::startup::Halt;
@@ -45,29 +44,6 @@ pub fn mark(dir: &Path, halt: Halt) {
         error!(%error, "cannot record why this node has stopped; do not restart it");
     }
     error!("this node serves no more requests; stop it, {}", remedy(dir, halt));
-}
-
-/// Durably marks `dir`, which must not be in use, because the cluster of the node `by` replaces its
-/// own. Returns the error to exit with.
-pub fn fence(dir: &Path, by: &Announcement) -> NodeError {
-    let Announcement { cluster, node, address, last_write, .. } = by;
-    let mut text = format!(
-        "cluster {cluster} of node {node} at {}, whose last write was then {}",
-        address.escape_debug(),
-        describe(*last_write)
-    );
-    let record = |text: &str| {
-        if let Err(error) = Marker::Replaced.of(dir).write(&format!("{text}\n")) {
-            error!(%error, "cannot mark the data directory as replaced; do not restart this node");
-        }
-    };
-    // Reading a large store takes a while, and the process may be killed meanwhile.
-    record(&text);
-    if let Ok((_, own)) = export::read(dir, true, &Progress::new(false)) {
-        text += &format!(", while this node's is {}", describe(own.snapshot.store.last_write()));
-        record(&text);
-    }
-    fenced(dir, &text)
 }
 
 /// The error for a start on `dir`, which is marked with `halt`.
@@ -124,7 +100,7 @@ pub fn describe(LastWrite { revision, time }: LastWrite) -> String {
     }
 }
 
-fn fenced(dir: &Path, successor: &str) -> NodeError {
+pub(crate) fn fenced(dir: &Path, successor: &str) -> NodeError {
     NodeError::identity(format!(
         "this node has stopped, because its cluster was replaced by {successor}; {}",
         remedy(dir, Halt::Fenced)

@@ -8,7 +8,7 @@
 //! The marker has the lines `name=NAME` and `token=TOKEN`, and an operator may edit it.
 
 use crate::error::NodeError;
-use crate::startup::markers::Marker;
+use crate::markers::Marker;
 use crate::startup::recovery::Inspected;
 use raft_kv_protocol::text::shell;
 use std::path::Path;

@@ -4,12 +4,13 @@
 //! with the data, and an operator cannot forget to withdraw it.
 
 use crate::error::NodeError;
-use crate::files::datadir::{create_empty, io_error};
+use crate::files::datadir::create_empty;
+use crate::files::durable::io_error;
 use crate::files::layout;
 use crate::files::name::IDENTITY;
 use crate::identity::Identity;
-use crate::startup::markers::Marker;
-use crate::startup::quarantine;
+use crate::markers::Marker;
+use crate::quarantine;
 use raft_kv_protocol::text::shell;
 use std::path::Path;
 use std::{fs, io};

@@ -21,13 +21,14 @@ pub use state::{RecoveryError, StoredSnapshot};
 pub use stored::StoredState;
 
 use crate::error::NodeError;
-use crate::files::datadir::{DataDir, io_error, is_present, retry_if_full};
+use crate::files::datadir::{DataDir, retry_if_full};
+use crate::files::durable::{io_error, is_present};
 use crate::files::layout;
 use crate::files::name::{IDENTITY, QUARANTINE_PREFIX};
 use crate::identity::{Identity, IdentityError, VERSION};
 use crate::log::old_entries::FoundLog;
+use crate::startup::restored;
 use crate::startup::{etcd_directory, wal_dir};
-use crate::transfer::import;
 use listing::Listing;
 use raft_kv_consensus::{Durable, Entry, Payload};
 use raft_kv_log::wal::{Replayed, SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
@@ -132,7 +133,7 @@ impl Inspected {
     }
 
     fn read(path: &Path, dir: DataDir) -> Result<Self, NodeError> {
-        import::check_finished(path)?;
+        restored::check_finished(path)?;
         let listing = Listing::read(dir.path()).map_err(|error| io_error("read", path, &error))?;
         let content = Content::read(&dir, &listing)?;
         Ok(Self { path: path.to_owned(), dir: Some(dir), listing, wal_dir: None, content })

@@ -1,6 +1,6 @@
 //! The file in which a member of a restored cluster keeps its [`Succession`].
 
-use crate::startup::markers::Marker;
+use crate::markers::Marker;
 use raft_kv_protocol::announcement::{Intent, Succession};
 use raft_kv_protocol::api::Lineage;
 use raft_kv_protocol::id::ClusterId;

@@ -11,7 +11,8 @@
 //! 3. The originals are deleted, and the link gets its final name.
 
 use crate::error::NodeError;
-use crate::files::datadir::{DataDir, create_private, io_error, sync_directory};
+use crate::files::datadir::DataDir;
+use crate::files::durable::{create_private, io_error, sync_directory};
 use crate::files::layout::member;
 use crate::files::name::{Name, WAL_LINK, own_files};
 use crate::identity::random;

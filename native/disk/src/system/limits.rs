@@ -1,5 +1,6 @@
 //! How much memory the process may use, and how much disk space is free.
 
+use crate::files::durable::modified_at;
 use crate::files::name::{Name, RESERVE, WAL_LINK};
 use raft_kv_log::wal::SEGMENT_BYTES;
 use raft_kv_net::clock::wall_time;
@@ -122,13 +123,6 @@ impl DiskMeter {
             segment_bytes: SEGMENT_BYTES,
         })
     }
-}
-
-/// When a file was last modified. For a directory, that is when a file last got or lost a name.
-pub(crate) fn modified_at(metadata: &fs::Metadata) -> UnixTime {
-    let seconds = u64::try_from(metadata.mtime()).unwrap_or(0);
-    let micros = metadata.mtime_nsec().cast_unsigned() / 1_000;
-    UnixTime(seconds.saturating_mul(1_000_000).saturating_add(micros))
 }
 
 /// The space of the file system that has `path`, if it reports any.

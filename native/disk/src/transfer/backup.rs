@@ -1,7 +1,7 @@
 //! Encodes a backup of a running node, for a client that may read slowly.
 
 use crate::clones::CloneHandle;
-use crate::files::datadir::create_private;
+use crate::files::durable::create_private;
 use crate::log::writer::WriterHandle;
 use crate::system::limits::measure_volume;
 use raft_kv_backup::{Backup, Chunk, Format, Source};

@@ -1,12 +1,13 @@
 //! Reads the state of a stopped node from its data directory, without changing anything there.
 
 use crate::error::NodeError;
-use crate::files::datadir::io_error;
+use crate::files::durable::io_error;
+use crate::quarantine;
+use crate::startup::halt;
 use crate::startup::recovery::{
     self, Content, READ_CHUNK_BYTES, RecoveredState, RecoveryError, Salvaged, StoredSnapshot,
     unsupported_error,
 };
-use crate::startup::{halt, quarantine};
 use raft_kv_backup::{Backup, Progress, Scratch, Source};
 use raft_kv_log::wal::{ReplayError, Snapshot};
 use raft_kv_net::clock::format_time;

@@ -5,12 +5,14 @@
 
 use crate::error::NodeError;
 use crate::files::data::DataFiles;
-use crate::files::datadir::{DataDir, create_private, fill_with_zeros, io_error, is_present};
+use crate::files::datadir::DataDir;
+use crate::files::durable::{create_private, fill_with_zeros, io_error};
 use crate::files::layout::{self, SNAP, WAL};
 use crate::files::name::own_files;
 use crate::files::received_value_limits;
 use crate::identity::{Identity, Origin, random};
-use crate::startup::markers::Marker;
+use crate::markers::Marker;
+use crate::startup::restored::is_unfinished;
 use crate::startup::succession;
 use crate::system::limits::{measure_disks, measure_volume};
 use crate::system::old_copies;
@@ -33,30 +35,6 @@ const LOST_AND_FOUND: &str = "lost+found";
 
 /// How much of the snapshot is encoded at a time.
 const CHUNK_BYTES: usize = 256 << 10;
-
-/// Whether the node of the data directory `path` began with a restored state.
-pub fn is_restored(path: &Path) -> bool {
-    Marker::Restored.of(path).exists() == Ok(true)
-}
-
-/// Whether a restore into `path` has begun and not finished.
-pub(crate) fn is_unfinished(path: &Path) -> io::Result<bool> {
-    is_present(Marker::Restoring.of(path).path())
-}
-
-/// Checks that no restore into `path` was interrupted.
-///
-/// # Errors
-/// The directory is marked, or cannot be read.
-pub(crate) fn check_finished(path: &Path) -> Result<(), NodeError> {
-    if is_unfinished(path).map_err(|error| io_error("read", path, &error))? {
-        return Err(NodeError::other(format!(
-            "a restore into data directory {} did not finish; run raft-kv restore again",
-            path.display()
-        )));
-    }
-    Ok(())
-}
 
 /// Checks that the data directory `path` has no data, or only that of an interrupted restore.
 ///

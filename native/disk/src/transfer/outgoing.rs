@@ -8,7 +8,7 @@
 use crate::background;
 use crate::clones::CloneHandle;
 use crate::files::data::corruption_in;
-use crate::files::datadir::create_private;
+use crate::files::durable::create_private;
 use crate::log::spares::delete_chunk;
 use crate::log::writer::WriterHandle;
 use crate::transfer::backup::check_room;

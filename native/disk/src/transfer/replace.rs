@@ -6,16 +6,17 @@
 //! point or a link.
 
 use crate::error::NodeError;
-use crate::files::datadir::{
-    DataDir, create_directory, io_error, is_present, shorten_reserve, sync_directory,
-};
+use crate::files::datadir::{DataDir, shorten_reserve};
+use crate::files::durable::{create_directory, io_error, is_present, sync_directory};
 use crate::files::layout::{self, MEMBER, SNAP, WAL, member};
 use crate::files::name::{IDENTITY, Name, own_files};
 use crate::files::undo;
 use crate::startup::recovery::{self, Content};
-use crate::startup::{etcd_directory, markers, quarantine, succession, wal_dir};
+use crate::startup::restored;
+use crate::startup::{etcd_directory, succession, wal_dir};
 use crate::system::old_copies::RESTORE_PREFIX;
 use crate::transfer::{export, import};
+use crate::{markers, quarantine};
 use raft_kv_backup::{Backup, NewCluster, NewerWrites, Progress};
 use raft_kv_net::clock::wall_time;
 use raft_kv_protocol::announcement::Succession;
@@ -120,7 +121,7 @@ pub fn compare(path: &Path, source: &Backup, progress: &Progress) -> Comparison 
     };
     // Whatever a restore has put there is still in its source.
     let has_nothing_new = recovery::inspect(path).is_ok_and(|inspected| {
-        inspected.has_no_log() || (import::is_restored(path) && is_unstarted(&inspected.content))
+        inspected.has_no_log() || (restored::is_restored(path) && is_unstarted(&inspected.content))
     });
     if !has_nothing_new {
         judge(export::read(path, true, progress).as_ref().map(|(_, old)| old));
@@ -204,7 +205,7 @@ pub fn settle(path: &Path) -> Result<(), NodeError> {
 fn settle_locked(path: &Path) -> io::Result<()> {
     let staging = path.join(STAGING);
     let staged = member(&path.join(STAGING));
-    let is_whole = is_present(&staged.join(IDENTITY))? && !import::is_unfinished(&staging)?;
+    let is_whole = is_present(&staged.join(IDENTITY))? && !restored::is_unfinished(&staging)?;
     if is_whole && !is_present(&member(path))? {
         fs::rename(staged, member(path))?;
         sync_directory(path)?;

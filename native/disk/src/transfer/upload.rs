@@ -1,7 +1,7 @@
 //! The backup file that `raft-cli restore` sends to a waiting node, and its restore.
 
 use crate::error::NodeError;
-use crate::files::datadir::create_private;
+use crate::files::durable::create_private;
 use crate::startup::recovery;
 use crate::transfer::{import, replace};
 use raft_kv_backup::{Progress, file};

@@ -9,9 +9,10 @@ pub(crate) mod response;
 mod watch;
 
 use crate::api::auth::{self, Remote};
+use crate::api::body::received;
 use crate::api::{Api, monitoring};
 use crate::inbox::CallContext;
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::extract::State;
 use axum::routing::{MethodRouter, any, get};
 use axum::{Extension, Router};
@@ -85,11 +86,6 @@ async fn serve_key(
         keys::serve(&api, &context, key_of(&head.uri)?, &head, body).await
     };
     or_rejection(response.await)
-}
-
-/// The body that the gate has received.
-pub(crate) async fn received(body: Body) -> axum::body::Bytes {
-    to_bytes(body, usize::MAX).await.expect("the body is in memory")
 }
 
 async fn serve_watch(

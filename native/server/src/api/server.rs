@@ -24,7 +24,7 @@ use crate::metrics::requests::Timer;
 use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit};
 use crate::net::listener::Listener;
 use crate::net::unix;
-use crate::transport::{PEER_PATH, accept, links};
+use crate::transport::{PEER_PATH, accept, state};
 use axum::Router;
 use axum::body::Body;
 use body::ChargedBody;
@@ -514,7 +514,7 @@ impl Connection {
     ) -> Result<Option<HttpResponse>, Error> {
         let response = match request.uri().path() {
             PEER_PATH => {
-                let config = links::socket_config();
+                let config = state::socket_config();
                 let connection = self.clone();
                 let dialed = request.headers().get(header::HOST).and_then(|it| it.to_str().ok());
                 let dialed = dialed.unwrap_or_default().to_owned();

@@ -1,6 +1,6 @@
 //! Counts what each user at each address takes of the node, for `raft-cli top` and for warnings.
 
-use super::turns::Turns;
+use crate::budget::slice::Turns;
 use crate::net::limits::NO_LOGIN;
 use hashbrown::HashMap;
 use raft_kv_protocol::api::Name;

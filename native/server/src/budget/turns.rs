@@ -5,19 +5,16 @@
 //! of time together, and once it is used up they wait in line while the others run.
 
 use super::Account;
+use crate::budget::slice::{SLICE, Turns};
 use futures_util::future::poll_immediate;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::mem::replace;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::{Duration, Instant};
-use tokio::sync::Mutex;
 use tokio::task::yield_now;
 use tokio::time::sleep;
-
-/// How long a group may run before it yields. It is a fraction of a heartbeat interval.
-const SLICE: Duration = Duration::from_millis(4);
 
 /// While the memory is exhausted, no client's task runs, and each checks again at this interval.
 /// Whatever they allocate, charged or not, load shedding then has the time to close connections.
@@ -26,29 +23,6 @@ const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 thread_local! {
     /// When the current poll of a client began.
     static STARTED_AT: Cell<Instant> = Cell::new(Instant::now());
-}
-
-/// A group's share of a thread.
-#[derive(Debug, Default)]
-pub(crate) struct Turns {
-    spent_nanoseconds: AtomicU64,
-    /// First come, first served.
-    line: Mutex<()>,
-}
-
-impl Turns {
-    fn is_used_up(&self) -> bool {
-        Duration::from_nanos(self.spent_nanoseconds.load(Relaxed)) >= SLICE
-    }
-
-    async fn wait(&self) {
-        let _first = self.line.lock().await;
-        if self.is_used_up() {
-            // This returns once the runtime has polled the sockets and the timers.
-            yield_now().await;
-            self.spent_nanoseconds.store(0, Relaxed);
-        }
-    }
 }
 
 /// Ends the running task's turn if it has taken a whole slice. Long loops must call this.
@@ -101,6 +75,7 @@ mod tests {
     use crate::budget::tests::accounts;
     use crate::memory::tests::Heap;
     use std::sync::Arc;
+    use std::sync::atomic::AtomicU64;
 
     #[tokio::test]
     async fn task_waits_while_the_memory_is_exhausted() {

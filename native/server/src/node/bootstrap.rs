@@ -19,12 +19,13 @@ use crate::settings::Tls;
 use crate::view::Position;
 use raft_kv_disk::error::NodeError;
 use raft_kv_disk::identity::{Identity, Origin, random};
+use raft_kv_disk::markers::Marker;
+use raft_kv_disk::quarantine;
 use raft_kv_disk::startup::confirmation::{self, Doubt};
 use raft_kv_disk::startup::labels::Labels;
-use raft_kv_disk::startup::markers::Marker;
 use raft_kv_disk::startup::recovery::{self, Content, Inspected, Opened};
-use raft_kv_disk::startup::{etcd_directory, halt, permission, quarantine, succession, wal_dir};
-use raft_kv_disk::transfer::replace;
+use raft_kv_disk::startup::{etcd_directory, halt, permission, succession, wal_dir};
+use raft_kv_disk::transfer::{conversion, replace};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, Process, StartId};
 use raft_kv_protocol::text::shell;
@@ -158,7 +159,7 @@ async fn rewrite(
     let initial = if let BootstrapMode::ByAddress(it) = &options.mode { Some(it) } else { None };
     if let Some(initial) = initial.filter(|_| etcd_directory::needs_conversion(&options.data_dir)) {
         let progress = standby.begin("converting the data of etcd")?;
-        let conversion = etcd_directory::Conversion {
+        let conversion = conversion::Conversion {
             data_dir: &options.data_dir,
             wal_dir: options.wal_dir.as_deref(),
             address: &options.address,
@@ -166,7 +167,7 @@ async fn rewrite(
             initial_members: initial.addresses.len(),
             is_forced: initial.is_forced,
         };
-        etcd_directory::convert(conversion, &progress)?;
+        conversion::convert(conversion, &progress)?;
     }
     options.wal_dir.iter().try_for_each(|dir| wal_dir::follow(&options.data_dir, dir))?;
     if let Some(initial) = initial.filter(|_| may_force) {

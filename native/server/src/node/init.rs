@@ -8,7 +8,7 @@
 
 use crate::settings::Settings;
 use crate::view::ReplicaView;
-use raft_kv_disk::startup::markers::Marker;
+use raft_kv_disk::markers::Marker;
 use raft_kv_disk::startup::permission;
 use raft_kv_disk::transfer::upload;
 use raft_kv_protocol::text::shell;

@@ -1,8 +1,8 @@
-//! The tasks that write a running node's [markers](raft_kv_disk::startup::markers).
+//! The tasks that write a running node's [markers](raft_kv_disk::markers).
 
 use crate::api::Api;
 use crate::inbox::Inbound;
-use raft_kv_disk::startup::markers::Marker;
+use raft_kv_disk::markers::Marker;
 use raft_kv_disk::startup::{halt, succession};
 use raft_kv_replica::Input;
 use std::io;

@@ -2,6 +2,7 @@
 
 use crate::options::NodeOptions;
 use raft_kv_disk::error::NodeError;
+use raft_kv_disk::fence::fence;
 use raft_kv_disk::startup::halt;
 use raft_kv_protocol::announcement::Announcement;
 use raft_kv_protocol::error::Error;
@@ -14,7 +15,7 @@ pub(super) fn execute(options: &NodeOptions, refusal: &Refusal) -> NodeError {
     let dir = options.data_dir.display();
     match refusal {
         Refusal::Marked(marker) => halt::refusal(&options.data_dir, *marker),
-        Refusal::Replaced(by) => halt::fence(&options.data_dir, by),
+        Refusal::Replaced(by) => fence(&options.data_dir, by),
         Refusal::SourceHasLeader(source) => NodeError::identity(source_has_leader(source)),
         Refusal::SoleMemberCorrupt => NodeError::other(format!(
             "data directory {dir} is corrupt; rescue its writes with raft-kv export --salvage"

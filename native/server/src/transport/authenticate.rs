@@ -13,24 +13,21 @@ use crate::transport::Transport;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_net::address::Address;
-use raft_kv_net::tls::{RemoteCertificate, TrustWatch};
+use raft_kv_net::tls::RemoteCertificate;
 use raft_kv_net::websocket::{self, Socket};
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::id::{NodeId, Process};
+use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::request::{Reply, Request};
 use raft_kv_protocol::wire::{Frame, Hello, PeerId};
 use raft_kv_replica::link::{ConnectionId, Failure};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_tungstenite::tungstenite::Message;
 
 /// How long other members have to report their configuration. The peer is waiting meanwhile.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Maximum number of [`Proofs`]. It exceeds the size of any cluster.
-const PROOFS_MAX: usize = 64;
 
 /// Checks the certificate of an inbound peer connection. The gate has checked its key usages.
 ///
@@ -100,27 +97,6 @@ pub(super) fn is_dialed_peer(tls: &Tls, socket: &Socket) -> bool {
     };
     let certificate = socket.get_ref().connection().remote_certificate();
     certificate.is_some_and(|certificate| peers.may_be_dialed_peer(&certificate))
-}
-
-/// The process of each peer that has last dialed this node with a peer's certificate. A proof ends
-/// when that certificate may have been revoked.
-#[derive(Debug, Default)]
-pub(super) struct Proofs(Mutex<BTreeMap<NodeId, (Process, TrustWatch)>>);
-
-impl Proofs {
-    pub(super) fn add(&self, peer: &PeerId, trust: TrustWatch) {
-        let mut proofs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if proofs.len() >= PROOFS_MAX {
-            proofs.pop_first();
-        }
-        proofs.insert(peer.node, (peer.process(), trust));
-    }
-
-    fn contains(&self, peer: &PeerId) -> bool {
-        let proofs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let proof = proofs.get(&peer.node);
-        proof.is_some_and(|(process, trust)| *process == peer.process() && !trust.has_changed())
-    }
 }
 
 /// Checks a node that this one has dialed. TLS has verified its host, but a link carries messages

@@ -1,7 +1,7 @@
 //! Opens a connection to a peer: the lookup, TCP, TLS and the upgrade to WebSocket.
 
 use crate::transport::authenticate::check_dialed;
-use crate::transport::links::{Connection, socket_config};
+use crate::transport::state::{Connection, socket_config};
 use crate::transport::{PEER_PATH, Transport};
 use futures_util::future::OptionFuture;
 use raft_kv_client::{ClientError, ConnectOptions, open_websocket};

@@ -7,87 +7,34 @@
 use crate::inbox::{Inbound, Inbox};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
-use crate::transport::announce::Fencing;
-use crate::transport::authenticate::Proofs;
 use crate::transport::dial;
+use crate::transport::fencing::Fencing;
 use crate::transport::handshake::introduction;
+use crate::transport::proofs::Proofs;
 use crate::transport::resolver::Resolver;
+use crate::transport::state::{Connection, State, Task, Transport};
 use crate::view::ReplicaView;
 use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_net::clock::Clock;
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket, invalid};
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::id::{ClusterId, NodeId};
+use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::time::Instant;
 use raft_kv_protocol::wire::PeerId;
 use raft_kv_replica::Input;
-use raft_kv_replica::link::{
-    self, ConnectionId, Failure, Links, Output, PACKET_BYTES_MAX, PeerFrame,
-};
+use raft_kv_replica::link::{self, ConnectionId, Failure, Links, Output, PeerFrame};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 use tokio::sync::{Notify, SetOnce, oneshot, watch};
 use tokio::task::yield_now;
-use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, Message};
 use tracing::{info, warn};
 
-/// The size of a connection's read buffer. It is zeroed before every read.
-const READ_BUFFER_BYTES: usize = 32 << 10;
-
 /// After moving this many bytes, a connection lets the driver and the other connections run.
 const TURN_BYTES: usize = 512 << 10;
-
-/// The settings of a WebSocket between peers.
-pub(crate) fn socket_config() -> WebSocketConfig {
-    websocket::config(PACKET_BYTES_MAX, READ_BUFFER_BYTES)
-}
-
-/// A node's links, and the tasks of their connections.
-#[derive(Debug)]
-pub(crate) struct Transport {
-    state: Mutex<State>,
-    clock: Clock,
-    /// Notified when there are inputs for the driver, or the deadline may have moved up.
-    changed: Notify,
-    pub(crate) resolver: Resolver,
-    pub(crate) fencing: Fencing,
-    pub(super) proofs: Proofs,
-    pub(super) settings: Arc<Settings>,
-    pub(super) view: Arc<ReplicaView>,
-    pub(super) inbox: Inbox,
-    metrics: Arc<Metrics>,
-    /// Set if a member knows a later start of this node, so that its data directory is an older
-    /// copy.
-    pub(crate) stale_directory: SetOnce<()>,
-    /// The last other cluster that has dialed this node's address, even without a proof of that.
-    pub(crate) rejected_cluster: watch::Sender<ClusterId>,
-}
-
-#[derive(Debug)]
-struct State {
-    links: Links,
-    tasks: BTreeMap<ConnectionId, Task>,
-    inputs: Vec<Inbound>,
-}
-
-#[derive(Debug)]
-struct Task {
-    /// Set while the task waits for a frame to send.
-    waker: Option<Waker>,
-    close: oneshot::Sender<Option<Error>>,
-}
-
-/// What the task of a connection holds.
-pub(super) struct Connection {
-    pub(super) transport: Arc<Transport>,
-    pub(super) id: ConnectionId,
-    /// Resolves when the links have ended the connection, with the error for a goodbye.
-    pub(super) closed: oneshot::Receiver<Option<Error>>,
-}
 
 impl Transport {
     pub(crate) fn new(

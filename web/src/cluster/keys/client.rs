@@ -2,7 +2,6 @@
 //!
 //! There is no executor: the model polls its few futures after every input.
 
-use super::query::TICKS_PER_SECOND;
 use raft_kv_admin::health::capitalize;
 use raft_kv_protocol::api::{Item, RangeResult, Read, WatchRequest};
 use raft_kv_protocol::bytes::Bytes;
@@ -20,6 +19,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 pub(super) const PERMISSION_DENIED: Error = Error::Auth { reason: AuthError::PermissionDenied };
+
+/// How often the model's clock ticks.
+pub(super) const TICKS_PER_SECOND: u32 = 4;
 
 /// For how long a call is retried. The heartbeat leaves a silent node well before that.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);

@@ -5,7 +5,7 @@
 //! change is missed meanwhile, because each new watch counts as one.
 
 use super::client::Client;
-use super::query::TICKS_PER_SECOND;
+use crate::cluster::keys::client::TICKS_PER_SECOND;
 use raft_kv_protocol::api::{KeyRange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 
 const BUDGET_BYTES_PER_SECOND: usize = 64 << 10;

@@ -1,10 +1,7 @@
 //! The result of a read that is repeated when it is out of date, at a bounded rate.
 
-use super::client::{self, Task};
+use super::client::{self, TICKS_PER_SECOND, Task};
 use raft_kv_protocol::error::Error;
-
-/// How often the model's clock ticks.
-pub(super) const TICKS_PER_SECOND: u32 = 4;
 
 /// A slow load is followed by a pause this many times as long, to limit the load on the node.
 const PAUSE_FACTOR: u32 = 4;

@@ -6,7 +6,7 @@ mod past;
 use super::listing::Row;
 use super::location::Location;
 use super::model::Action;
-use super::query::TICKS_PER_SECOND;
+use crate::cluster::keys::client::TICKS_PER_SECOND;
 use fixture::Fixture;
 use raft_kv_admin::escape;
 use raft_kv_protocol::api::{Access, AuthChange, Caller, KeyRange, Permission, Secret, Write};

@@ -21,43 +21,16 @@ use crate::files::{Directory, File, FileKind};
 use crate::store::Store;
 use crate::store::journal::format::{Mark, RecordWriter, RecordedChange, Table};
 use crate::store::journal::page::{Page, PageRequest};
-use crate::store::journal::undo::{Reach, SPAN_DIVISOR};
+use crate::store::journal::span::{BackfilledFile, BackfilledSpan, Reach, SPAN_DIVISOR, Start};
 use crate::store::version::{Position, VersionData};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::Revision;
-use raft_kv_protocol::time::{ClusterTime, UnixTime, micros};
-use serde::{Deserialize, Serialize};
+use raft_kv_protocol::time::{ClusterTime, micros};
 use std::ops::Range;
 use std::sync::Arc;
 
 /// About how many bytes of memory an element of [`Backfill::successors`] takes.
 const SUCCESSOR_BYTES: u64 = 64;
-
-/// Where consecutive changes begin, and when the change before them was made.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Start {
-    pub(super) position: Position,
-    pub(super) time: UnixTime,
-    pub(super) made_at: ClusterTime,
-}
-
-/// What a manifest says about the changes in a backfilled file. It may begin and end within a
-/// revision, because a single revision can be larger than a node's memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct BackfilledSpan {
-    pub(super) start: Start,
-    pub(super) last: Mark,
-    /// When the last change was proposed.
-    pub(super) ended_at: ClusterTime,
-    /// Where the next file begins.
-    pub(super) end: Position,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct BackfilledFile {
-    pub(super) file: File,
-    pub(super) span: BackfilledSpan,
-}
 
 /// A store's backfill. Cloning takes constant time.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -8,8 +8,8 @@ use crate::store::journal::files::{JournalFiles, Progress};
 use crate::store::journal::format::{
     ChangeFile, Lifetime, ListWriter, RecordWriter, Span, Table, read_list,
 };
+use crate::store::journal::span::SPAN_DIVISOR;
 use crate::store::journal::tables::{Row, Tables};
-use crate::store::journal::undo::SPAN_DIVISOR;
 use crate::store::version::Position;
 use crate::values::{Collection, Handle, Reference};
 use raft_kv_protocol::id::Revision;

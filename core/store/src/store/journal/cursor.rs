@@ -6,8 +6,8 @@ use crate::files::File;
 use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
 use crate::store::erasure::Erasures;
-use crate::store::journal::backfill::BackfilledFile;
 use crate::store::journal::format::{ChangeFile, Mark, Record, RecordBlock, RecordedChange, Table};
+use crate::store::journal::span::BackfilledFile;
 use crate::store::version::Position;
 
 /// A file of the undo history.

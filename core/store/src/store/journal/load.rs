@@ -3,12 +3,13 @@
 use crate::blocks::Corrupt;
 use crate::files::{Directory, File, FileEntry, FileId, FileKind};
 use crate::store::Store;
-use crate::store::journal::backfill::{Backfill, BackfilledFile};
+use crate::store::journal::backfill::Backfill;
 use crate::store::journal::files::JournalFiles;
 use crate::store::journal::format::{ChangeFile, Record, Table, read_list};
 use crate::store::journal::manifest::{Manifest, Supplement};
+use crate::store::journal::span::{BackfilledFile, Reach};
 use crate::store::journal::tables::{Row, Tables};
-use crate::store::journal::undo::{Reach, Undo};
+use crate::store::journal::undo::Undo;
 use crate::store::version::Position;
 use std::sync::Arc;
 use std::time::Duration;

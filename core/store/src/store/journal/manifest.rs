@@ -2,9 +2,9 @@
 
 use crate::files::FileEntry;
 use crate::store::Store;
-use crate::store::journal::backfill::BackfilledSpan;
 use crate::store::journal::files::{JournalFiles, Progress};
 use crate::store::journal::format::{Lifetime, Span};
+use crate::store::journal::span::BackfilledSpan;
 use crate::store::version::Position;
 use crate::values;
 use raft_kv_protocol::api::UNDO_VERSION;

@@ -14,14 +14,11 @@
 use crate::store::Store;
 use crate::store::journal::backfill::Backfill;
 use crate::store::journal::format::ChangeFile;
+use crate::store::journal::span::Reach;
 use crate::store::version::Position;
 use raft_kv_protocol::id::{Incarnation, Index, Revision};
 use raft_kv_protocol::time::{ClusterTime, UnixTime, micros};
 use std::time::Duration;
-
-/// A file spans at most this fraction of the retention and, unless it has only one revision, of the
-/// limit on the history's size.
-pub(super) const SPAN_DIVISOR: u32 = 16;
 
 /// How a node keeps its undo history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,16 +53,6 @@ pub enum Removal {
     /// The node must not keep the changes: they have been purged, or were compacted before its
     /// admission or while it kept no undo history.
     Purged,
-}
-
-/// The revision after which a history has every change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Reach {
-    pub(super) revision: Revision,
-    /// The time of that revision, or 0 if it has none.
-    pub(super) time: UnixTime,
-    /// When it was proposed.
-    pub(super) made_at: ClusterTime,
 }
 
 /// The undo history of a store.

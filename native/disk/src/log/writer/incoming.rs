@@ -2,7 +2,7 @@
 //! in a temporary file, which finally gets its name.
 
 use super::{Failure, Writer};
-use crate::files::datadir::create_private;
+use crate::files::durable::create_private;
 use crate::files::received_value_limits;
 use raft_kv_log::wal::snapshot::Receiver;
 use raft_kv_protocol::id::EntryId;

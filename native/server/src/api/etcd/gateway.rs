@@ -9,7 +9,7 @@ use super::framing::{Encoded, PREFIX_BYTES, framed_length};
 use super::json::convert;
 use super::lenient::normalize;
 use crate::api::Api;
-use crate::api::http::received;
+use crate::api::body::received;
 use crate::inbox::CallContext;
 use axum::body::Body;
 use axum::extract::{Request, State};

@@ -1,9 +1,9 @@
 //! Runs the model and its view against a real store.
 
+use crate::cluster::keys::client::TICKS_PER_SECOND;
 use crate::cluster::keys::editor::Draft;
 use crate::cluster::keys::location::Location;
 use crate::cluster::keys::model::{Action, Model};
-use crate::cluster::keys::query::TICKS_PER_SECOND;
 use crate::cluster::keys::view;
 use crate::cluster::model::format::Clock;
 use crate::render::vnode::VNode;

@@ -4,10 +4,11 @@
 //! none can, these files are the last copy of the data.
 
 use crate::error::NodeError;
-use crate::files::datadir::{DataDir, create_directory, create_private, io_error};
+use crate::files::datadir::DataDir;
+use crate::files::durable::{create_directory, create_private, io_error};
 use crate::files::layout::{self, member};
 use crate::files::name::{IDENTITY, Name, QUARANTINE_PREFIX, own_files};
-use crate::startup::markers::Marker;
+use crate::markers::Marker;
 use raft_kv_protocol::id::Incarnation;
 use std::fs::{self, File};
 use std::io;

@@ -3,7 +3,7 @@
 //! Every change of a marker is atomic and durable. A marker's name is part of the stored format.
 
 use crate::error::NodeError;
-use crate::files::datadir::{create_private, io_error, is_present, sync_directory};
+use crate::files::durable::{create_private, io_error, is_present, sync_directory};
 use crate::files::layout;
 use raft_kv_backup::file::parent;
 use serde::Serialize;
