@@ -39,6 +39,7 @@ pub mod checker;
 mod checkpoints;
 mod client;
 mod clock;
+#[path = "sim.rs"]
 mod cluster;
 mod connections;
 mod coverage;

@@ -1,39 +1,73 @@
 //! The simulator's event loop: the nodes, the event queue and simulated time.
 
+#[path = "cluster/checkpoints.rs"]
 mod checkpoints;
+#[path = "phases/clients.rs"]
 mod clients;
+#[path = "cluster/clones.rs"]
 mod clones;
+#[path = "phases/cold_tenant.rs"]
 mod cold_tenant;
+#[path = "cluster/commands.rs"]
 mod commands;
+#[path = "cluster/counters.rs"]
 mod counters;
+#[path = "cluster/data_loss.rs"]
 mod data_loss;
+#[path = "cluster/decision.rs"]
 mod decision;
+#[path = "cluster/driver.rs"]
 mod driver;
+#[path = "cluster/fault_atlas.rs"]
 mod fault_atlas;
+#[path = "cluster/fetches.rs"]
 mod fetches;
+#[path = "phases/fuzz_client.rs"]
 mod fuzz_client;
+#[path = "phases/link_phase.rs"]
 mod link_phase;
+#[path = "cluster/links.rs"]
 mod links;
+#[path = "phases/liveness.rs"]
 mod liveness;
+#[path = "phases/operator.rs"]
 mod operator;
+#[path = "cluster/read_outages.rs"]
 mod read_outages;
+#[path = "phases/repair_drill.rs"]
 mod repair_drill;
+#[path = "sim/tests/scripted_clients.rs"]
 mod scripted_clients;
+#[path = "phases/sick_node.rs"]
 mod sick_node;
+#[path = "phases/space_drill.rs"]
 mod space_drill;
+#[path = "phases/stability.rs"]
 mod stability;
+#[path = "cluster/stalled_jobs.rs"]
 mod stalled_jobs;
+#[path = "cluster/startup.rs"]
 mod startup;
+#[path = "cluster/storage.rs"]
 mod storage;
+#[path = "cluster/targeted.rs"]
 mod targeted;
+#[path = "cluster/telemetry.rs"]
 mod telemetry;
 #[cfg(test)]
+#[path = "sim/tests.rs"]
 mod tests;
+#[path = "cluster/triggers.rs"]
 mod triggers;
+#[path = "cluster/undo.rs"]
 mod undo;
+#[path = "phases/upgrade.rs"]
 mod upgrade;
+#[path = "cluster/values.rs"]
 mod values;
+#[path = "cluster/wall_clocks.rs"]
 mod wall_clocks;
+#[path = "phases/what_if.rs"]
 mod what_if;
 
 pub use counters::Counters;
