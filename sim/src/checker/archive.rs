@@ -47,7 +47,7 @@ impl Archive {
     /// Adds that page. A simulated log never forks, so the page must continue the archive.
     pub(crate) fn extend(&mut self, page: &LogPage) -> Check {
         let stored =
-            page.segment.as_ref().and_then(|segment| decode_segment(&encode_segment(&segment)));
+            page.segment.as_ref().and_then(|segment| decode_segment(&encode_segment(segment)));
         ensure(!page.contradicts(self.end) && stored == page.segment, Property::Restore, || {
             format!("an archive that ends at {:?} cannot continue with {page:?}", self.end)
         })?;
