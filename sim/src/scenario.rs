@@ -3,10 +3,11 @@
 
 use crate::checker::{Property, Violation};
 use crate::clock::TRUE_RATE_PPM;
-use crate::cluster::{Counters, Sim};
+use crate::cluster::Counters;
 use crate::faults::{self, Command, DELAY_MAX};
 use crate::options::{Focus, Options, WorkloadOptions};
 use crate::random::mix;
+use crate::sim::Sim;
 use crate::sometimes::Sometimes;
 use crate::trace::{print_report, print_run};
 use crate::{disasters, standalone};

@@ -1,178 +1,65 @@
-//! The simulator's event loop: the nodes, the event queue and simulated time.
+//! The simulator's event loop. It gives each event to the cluster or to a phase, and decides which
+//! phase runs.
 
-#[path = "cluster/checkpoints.rs"]
-mod checkpoints;
-#[path = "phases/clients.rs"]
-mod clients;
-#[path = "cluster/clones.rs"]
-mod clones;
-#[path = "phases/cold_tenant.rs"]
-mod cold_tenant;
-#[path = "cluster/commands.rs"]
-mod commands;
-#[path = "cluster/counters.rs"]
-mod counters;
-#[path = "cluster/data_loss.rs"]
-mod data_loss;
-#[path = "cluster/decision.rs"]
-mod decision;
-#[path = "cluster/driver.rs"]
-mod driver;
-#[path = "cluster/fault_atlas.rs"]
-mod fault_atlas;
-#[path = "cluster/fetches.rs"]
-mod fetches;
-#[path = "phases/fuzz_client.rs"]
-mod fuzz_client;
-#[path = "phases/link_phase.rs"]
-mod link_phase;
-#[path = "cluster/links.rs"]
-mod links;
-#[path = "phases/liveness.rs"]
-mod liveness;
-#[path = "phases/operator.rs"]
-mod operator;
-#[path = "cluster/read_outages.rs"]
-mod read_outages;
-#[path = "phases/repair_drill.rs"]
-mod repair_drill;
-#[path = "sim/tests/scripted_clients.rs"]
-mod scripted_clients;
-#[path = "phases/sick_node.rs"]
-mod sick_node;
-#[path = "phases/space_drill.rs"]
-mod space_drill;
-#[path = "phases/stability.rs"]
-mod stability;
-#[path = "cluster/stalled_jobs.rs"]
-mod stalled_jobs;
-#[path = "cluster/startup.rs"]
-mod startup;
-#[path = "cluster/storage.rs"]
-mod storage;
-#[path = "cluster/targeted.rs"]
-mod targeted;
-#[path = "cluster/telemetry.rs"]
-mod telemetry;
 #[cfg(test)]
-#[path = "sim/tests.rs"]
 mod tests;
-#[path = "cluster/triggers.rs"]
-mod triggers;
-#[path = "cluster/undo.rs"]
-mod undo;
-#[path = "phases/upgrade.rs"]
-mod upgrade;
-#[path = "cluster/values.rs"]
-mod values;
-#[path = "cluster/wall_clocks.rs"]
-mod wall_clocks;
-#[path = "phases/what_if.rs"]
-mod what_if;
 
-pub use counters::Counters;
-
-use crate::checker::{Check, CheckFailure, Checker, Property, Stamp, Violation, frames};
-use crate::clock::Clocks;
-use crate::cluster::clients::Clients;
-use crate::cluster::link_phase::LinkPhase;
-use crate::cluster::operator::Operator;
-use crate::cluster::repair_drill::RepairDrill;
-use crate::cluster::sick_node::SickPhase;
-use crate::cluster::space_drill::SpaceDrill;
-use crate::cluster::stability::StabilityPhase;
-use crate::cluster::stalled_jobs::StalledJob;
-use crate::cluster::targeted::Targeted;
-use crate::cluster::telemetry::ReportRecorder;
-use crate::cluster::triggers::Triggers;
-use crate::cluster::what_if::WhatIf;
-use crate::connections::Connections;
-use crate::coverage::Coverage;
-use crate::disk::Disk;
+use crate::checker::{Check, Exemption, Violation};
+use crate::cluster::{Arrival, Cluster, Counters, ReportRecorder};
 use crate::faults::{self, Command};
-use crate::harm::{Harm, HarmKind};
-use crate::linearizability::Operation;
+use crate::harm::Harm;
 use crate::linearizability::certificate::Effect;
-use crate::network::{Endpoint, Flight, Network, Packet};
+use crate::linearizability::{Call, Operation};
+use crate::network::{Endpoint, Flight};
 use crate::node::Node;
 use crate::options::Options;
-use crate::queue::{Event, Queue};
-use crate::random::{Purpose, Random};
+use crate::phases::clients::Clients;
+use crate::phases::final_checks::{check_final_state, check_history};
+use crate::phases::fuzz_client::Fuzzer;
+use crate::phases::link_phase::LinkPhase;
+use crate::phases::liveness::{Recovery, has_recovered};
+use crate::phases::operator::Operator;
+use crate::phases::repair_drill::RepairDrill;
+use crate::phases::sick_node::SickPhase;
+use crate::phases::space_drill::SpaceDrill;
+use crate::phases::stability::{Stability, Verdict};
+use crate::phases::storage_events::{on_storage_event, schedule_storage_event};
+use crate::phases::upgrade::continue_upgrade;
+use crate::phases::what_if::{WhatIf, stall};
+use crate::queue::Event;
 use crate::sometimes::{Point, Sometimes};
-use crate::trace::{Trace, TraceEvent};
-use crate::workload::fuzz_client::FuzzClient;
+use crate::trace::Trace;
+use crate::workload::PendingOperation;
 use crate::workload::lock_client::{LockClient, LockClientId};
 use crate::workload::scripted_watcher::ScriptedWatcher;
-use crate::workload::{PendingOperation, Workload};
 use raft_kv_consensus::internal::ChunkedVec;
-use raft_kv_consensus::{Configuration, Member};
-use raft_kv_log::wal::Owner;
-use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
+use raft_kv_consensus::internal::injected::Bug;
+#[cfg(injected_bugs)]
+use raft_kv_consensus::internal::injected::inject;
+use raft_kv_protocol::api::Condition;
 use raft_kv_protocol::error::ConfChangeError;
-use raft_kv_protocol::id::{ClusterId, Incarnation, Index, NodeId, Term};
+use raft_kv_protocol::id::{Index, NodeId, Term};
+use raft_kv_protocol::telemetry::StatusReport;
 use raft_kv_protocol::time::Instant;
-use raft_kv_replica::Input;
 use std::time::Duration;
-
-/// Maximum number of events at one instant. Exceeding it is reported as a livelock.
-const EVENTS_PER_INSTANT_MAX: u64 = 100_000;
 
 /// A simulated cluster. A clone continues exactly as the original would.
 #[derive(Clone, Debug)]
 pub struct Sim {
-    options: Options,
-    members: Vec<Member>,
-    now: Instant,
-    queue: Queue,
-    /// Randomness for scheduling: when nodes process their inputs, and how many at a time.
-    random: Random,
-    nodes: Vec<Node>,
-    disk_random: Random,
-    fetch_random: Random,
-    storage_random: Random,
-    network: Network,
-    /// Unused unless the network has connections.
-    connections: Connections,
-    workload: Workload,
+    cluster: Cluster,
     clients: Clients,
-    watcher: ScriptedWatcher,
-    lock_clients: [LockClient; 2],
     operator: Operator,
-    fuzz_client: FuzzClient,
-    targeted: Targeted,
-    stalled_job: Option<StalledJob>,
-    /// Whether a follower's cold read has been stalled for being the first one.
-    has_stalled_cold_read: bool,
-    triggers: Triggers,
-    clocks: Clocks,
-    coverage: Coverage,
-    checker: Checker,
-    trace: Trace,
-    /// The nodes' status reports, if recording is enabled.
-    recorder: Option<ReportRecorder>,
-    counters: Counters,
-    /// A node has reported quorum loss, or has refused to start because its data is lost.
-    is_loss_reported: bool,
-    /// Number of events at the current instant.
-    events_now: u64,
-    /// The fault phase is over. The run ends once the cluster has converged and stayed stable.
-    is_recovering: bool,
-    /// The cluster must converge by this time.
-    recovery_deadline: Instant,
-    /// The slowest member's lag, in entries, at the start of each recovery period.
-    lags: Vec<u64>,
+    fuzzer: Option<Fuzzer>,
+    recovery: Recovery,
     repair_drill: RepairDrill,
     space_drill: SpaceDrill,
-    /// Set once the cluster has converged.
-    stability: Option<StabilityPhase>,
-    /// How often the stability phase has been restarted.
-    stability_restarts: u32,
+    stability: Stability,
     sick_phase: Option<SickPhase>,
     link_phase: Option<LinkPhase>,
-    is_over: bool,
-    violation: Option<Violation>,
-    /// Set by [`Sim::continue_until_harm`].
-    what_if: Option<WhatIf>,
+    /// In what-if mode, for a liveness bug: a cluster with correct code that receives the same
+    /// commands. It distinguishes a stall caused by the bug from one that the faults would cause
+    /// anyway.
+    control: Option<(Bug, Box<Self>)>,
 }
 
 impl Sim {
@@ -187,143 +74,72 @@ impl Sim {
         options: Options,
         commands: impl IntoIterator<Item = (Instant, Command)>,
     ) -> Self {
-        let seed = options.seed;
-        let member = |id: u64| Member {
-            id: NodeId(id),
-            address: address(NodeId(id)),
-            incarnation: if options.known_incarnations {
-                Incarnation(id)
-            } else {
-                Incarnation::UNKNOWN
-            },
-        };
-        let members: Vec<Member> = (1..=options.nodes).map(member).collect();
-        let mut clocks = Clocks::new(options.clock_skew_ppm, seed);
-        let node = |id: u64| {
-            let owner = Owner {
-                cluster: cluster_id(&members),
-                node: NodeId(id),
-                incarnation: Incarnation(id),
-            };
-            let disk = Disk::new(owner, options.disk.segment_bytes, id <= options.nodes);
-            let version = CLUSTER_VERSION_MAX - u32::from(options.has_upgrade);
-            Node::new(NodeId(id), disk, clocks.clock(), version)
-        };
-        let nodes: Vec<Node> = (1..=options.nodes + options.spares).map(node).collect();
-        let workload = Workload::new(&options);
-        let mut checker = Checker::new(Configuration::initial(&members), options.limits.clone());
-        if options.requires_read_confirmation {
-            checker.require_read_confirmation(&options.timing);
-        }
-        checker.set_clock_skew(Some(options.clock_skew_ppm));
-        nodes.iter().for_each(|node| checker.on_wipe(node.id, node.incarnation()));
-        let fuzz = options.store().and_then(|store| store.fuzz);
-        let mut sim = Self {
-            coverage: Coverage::new(nodes.len(), &options.timing),
-            checker,
-            nodes,
-            clocks,
-            network: Network::new(options.network.clone(), seed),
-            connections: Connections::new(&options),
-            clients: Clients::new(&options),
-            watcher: ScriptedWatcher::default(),
-            lock_clients: LockClientId::ALL.map(LockClient::new),
-            operator: Operator::new(seed),
-            triggers: Triggers::new(seed),
-            fuzz_client: FuzzClient::new(seed, fuzz.unwrap_or_default()),
-            targeted: Targeted::new(seed),
-            stalled_job: None,
-            has_stalled_cold_read: false,
-            workload,
-            random: Random::new(seed, Purpose::Schedule),
-            disk_random: Random::new(seed, Purpose::Disk),
-            fetch_random: Random::new(seed, Purpose::Fetches),
-            storage_random: Random::new(seed, Purpose::Storage),
-            members,
-            options,
-            now: Instant(0),
-            queue: Queue::default(),
-            trace: Trace::new(),
-            recorder: None,
-            counters: Counters::default(),
-            is_loss_reported: false,
-            events_now: 0,
-            is_recovering: false,
-            recovery_deadline: Instant(0),
-            lags: Vec::new(),
-            repair_drill: RepairDrill::NotStarted,
-            space_drill: SpaceDrill::NotStarted,
-            stability: None,
-            stability_restarts: 0,
-            sick_phase: None,
-            link_phase: None,
-            is_over: false,
-            violation: None,
-            what_if: None,
-        };
-        sim.bootstrap(commands);
-        if fuzz.is_some() {
-            sim.queue.at(sim.now, Event::FuzzClient);
-        }
-        if sim.options.has_upgrade {
-            sim.queue.at(sim.now, Event::Upgrade);
-        }
-        sim.schedule_change();
-        sim.schedule_storage_event();
-        sim
-    }
-
-    fn bootstrap(&mut self, commands: impl IntoIterator<Item = (Instant, Command)>) {
-        let running = if self.options.spares_run { self.nodes.len() } else { self.members.len() };
-        for index in 0..running {
-            let check = self.start(index);
-            self.finish_event(check);
-        }
-        self.start_clients();
+        let mut cluster = Cluster::new(options);
+        cluster.bootstrap();
+        let clients = Clients::new(&cluster.options);
+        clients.start(&mut cluster);
         let mut has_end = false;
         for (time, command) in commands {
             has_end |= matches!(command, Command::EndFaults);
-            self.queue.at(time, Event::Command(Box::new(command)));
+            cluster.queue.at(time, Event::Command(Box::new(command)));
         }
         // A run with faults must terminate, even if shrinking removed `EndFaults` from its plan.
-        if let Some(faults) = self.options.faults.as_ref().filter(|_| !has_end) {
+        if let Some(faults) = cluster.options.faults.as_ref().filter(|_| !has_end) {
             let end = Instant(0) + faults.phase_duration;
-            self.queue.at(end, Event::Command(Box::new(Command::EndFaults)));
+            cluster.queue.at(end, Event::Command(Box::new(Command::EndFaults)));
+        }
+        let fuzzer = Fuzzer::start(&mut cluster);
+        if cluster.options.has_upgrade {
+            cluster.queue.at(cluster.now, Event::Upgrade);
+        }
+        let mut operator = Operator::new(cluster.options.seed, clients.workload.operator());
+        operator.schedule_change(&mut cluster);
+        schedule_storage_event(&mut cluster);
+        Self {
+            cluster,
+            clients,
+            operator,
+            fuzzer,
+            recovery: Recovery::default(),
+            repair_drill: RepairDrill::NotStarted,
+            space_drill: SpaceDrill::NotStarted,
+            stability: Stability::default(),
+            sick_phase: None,
+            link_phase: None,
+            control: None,
         }
     }
 
     /// Returns the run's options.
     pub fn options(&self) -> &Options {
-        &self.options
+        &self.cluster.options
     }
 
     /// Returns the current simulated time.
     pub fn now(&self) -> Instant {
-        self.now
+        self.cluster.now
     }
 
     /// Returns the time of the next event, or `None` if the run is over.
     pub fn next_event_at(&self) -> Option<Instant> {
-        if self.is_over { None } else { self.queue.next_at() }
+        if self.cluster.is_over { None } else { self.cluster.queue.next_at() }
     }
 
     /// Processes the next event. Returns `false`, and does nothing, if the run is over: a property
     /// was violated, or the cluster recovered from all faults.
     pub fn step(&mut self) -> bool {
-        if self.is_over {
+        if self.cluster.is_over {
             return false;
         }
-        let Some((time, event)) = self.queue.pop() else { return false };
-        self.report_idle(time);
-        self.events_now = if time == self.now { self.events_now + 1 } else { 0 };
-        self.now = time;
-        self.counters.events += 1;
-        self.counters.simulated_us = time.0;
+        let Some(event) = self.cluster.next_event() else { return false };
         let check = self.handle_event(event).and_then(|()| self.check_for_recovery());
-        self.finish_event(check);
+        self.cluster.finish_event(check);
         self.advance_control(None);
-        if let Some(harm) = self.stall() {
-            self.end_with_harm(harm);
+        if let Some((_, control)) = &self.control
+            && let Some(harm) =
+                stall(&self.cluster, &self.clients.workload, &control.clients.workload)
+        {
+            self.cluster.end_with_harm(harm);
         }
         true
     }
@@ -333,119 +149,119 @@ impl Sim {
         while self.next_event_at().is_some_and(|at| at <= time) {
             self.step();
         }
-        self.report_idle(time);
-        self.now = self.now.max(time);
+        self.cluster.idle_until(time);
     }
 
     /// Executes a command immediately. Does nothing if the run is over.
     pub fn command(&mut self, command: Command) {
-        if !self.is_over {
+        if !self.cluster.is_over {
             self.advance_control(Some(&command));
             let check = self.execute(command);
-            self.finish_event(check);
+            self.cluster.finish_event(check);
         }
     }
 
     /// Returns all nodes, including spares, ordered by ID.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter()
+        self.cluster.nodes.iter()
     }
 
     /// Returns the message that the next event delivers, if any.
     pub fn next_flight(&self) -> Option<&Flight> {
-        if self.is_over { None } else { self.queue.next_flight() }
+        if self.cluster.is_over { None } else { self.cluster.queue.next_flight() }
     }
 
     /// Returns the in-flight messages in arrival order, followed by the held messages.
     pub fn flights(&self) -> impl Iterator<Item = &Flight> {
-        self.queue.flights().chain(self.network.held())
+        self.cluster.flights()
     }
 
     /// Returns whether the link is cut in this direction.
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.network.is_cut(Endpoint::Node(from), Endpoint::Node(to))
+        self.cluster.is_cut(from, to)
     }
 
     /// Returns the extra delay and the loss rate (per million) that commands have set for the link
     /// in this direction.
     pub fn link_degradation(&self, from: NodeId, to: NodeId) -> (Duration, u32) {
-        self.network.link_degradation(Endpoint::Node(from), Endpoint::Node(to))
+        self.cluster.network.link_degradation(Endpoint::Node(from), Endpoint::Node(to))
     }
 
     /// Returns the extra delay and the loss rate (per million) that commands have set for all
     /// links.
     pub fn network_degradation(&self) -> (Duration, u32) {
-        self.network.degradation()
+        self.cluster.network.degradation()
     }
 
     /// Sets whether events are retained for [`Sim::trace`]. Off by default.
     pub fn keep_trace(&mut self, keep: bool) {
-        self.trace.keep(keep);
+        self.cluster.trace.keep(keep);
     }
 
     /// Returns the run's trace.
     pub fn trace(&self) -> &Trace {
-        &self.trace
+        &self.cluster.trace
     }
 
     /// Returns the trace mutably, so that the caller can drain it.
     pub fn trace_mut(&mut self) -> &mut Trace {
-        &mut self.trace
+        &mut self.cluster.trace
     }
 
     /// Returns a hash of the whole trace so far.
     pub fn trace_hash(&self) -> u64 {
-        self.trace.hash()
+        self.cluster.trace.hash()
     }
 
     /// Returns the node whose outgoing connections are all slow until the faults end, if any.
     pub fn slow_uplink(&self) -> Option<NodeId> {
-        self.connections
+        self.cluster
+            .connections
             .slow_uplink
-            .filter(|_| self.options.network.has_connections)
+            .filter(|_| self.cluster.options.network.has_connections)
             .map(|(node, _)| node)
     }
 
     /// Returns the run's statistics.
     pub fn counters(&self) -> &Counters {
-        &self.counters
+        &self.cluster.counters
     }
 
     /// Returns how often the run has reached each coverage point.
     pub fn sometimes(&self) -> &Sometimes {
-        &self.coverage.sometimes
+        &self.cluster.coverage.sometimes
     }
 
     /// Returns whether a violation, or in what-if mode its harm, has ended the run.
     pub fn has_failed(&self) -> bool {
-        self.is_over && self.violation.is_some()
+        self.cluster.is_over && self.cluster.violation.is_some()
     }
 
     /// Returns the first violation, if any. It ends the run, unless [`Sim::continue_until_harm`]
     /// was called.
     pub fn violation(&self) -> Option<&Violation> {
-        self.violation.as_ref()
+        self.cluster.violation.as_ref()
     }
 
     /// Returns all client operations in invocation order.
     pub fn history(&self) -> &ChunkedVec<Operation> {
-        self.workload.history()
+        self.clients.workload.history()
     }
 
     /// Returns the positions in [`Sim::history`] of the operations of the scripted client (client
     /// 0).
     pub fn scripted_operations(&self) -> &[usize] {
-        &self.workload.scripted_operations
+        &self.clients.workload.scripted_operations
     }
 
     /// Returns the scripted client's current operation, if any.
     pub fn pending_operation(&self) -> Option<PendingOperation> {
-        self.workload.pending_operation()
+        self.clients.workload.pending_operation(self.cluster.attempt)
     }
 
     /// Returns the node that the scripted client tries first, if one was set.
     pub fn preferred_node(&self) -> Option<NodeId> {
-        self.workload.preferred_node()
+        self.clients.workload.preferred_node()
     }
 
     /// Returns why the last membership change or leadership transfer was rejected, if it was.
@@ -455,211 +271,246 @@ impl Sim {
 
     /// Returns the term of the entry committed at `index`, even if no node currently knows of it.
     pub fn committed_term(&self, index: Index) -> Option<Term> {
-        self.checker.committed_term(index)
+        self.cluster.checker.committed_term(index)
     }
 
     /// Returns every set and delete that changed its key, in log order.
     pub fn effects(&self) -> &ChunkedVec<Effect> {
-        self.checker.effects()
+        self.cluster.checker.effects()
+    }
+
+    /// Returns the scripted watcher. It is idle until a command addresses it, like the lock
+    /// clients, and the checker verifies their responses like those of any other client.
+    pub fn watcher(&self) -> &ScriptedWatcher {
+        &self.clients.watcher
+    }
+
+    /// Returns a lock client.
+    pub fn lock_client(&self, id: LockClientId) -> &LockClient {
+        &self.clients.lock_clients[id as usize]
+    }
+
+    /// Returns whether [`Command::Wipe`] would take effect on this node. It is ignored if too few
+    /// other nodes still have the data.
+    pub fn may_wipe(&self, node: NodeId) -> bool {
+        self.cluster.may_wipe(node)
+    }
+
+    /// Starts recording status reports. They accumulate until [`Sim::take_reports`] is called.
+    pub fn record_reports(&mut self) {
+        self.cluster.recorder = Some(ReportRecorder::new(self.cluster.nodes.len()));
+    }
+
+    /// Returns the status reports recorded since the last call, in time order. All timestamps are
+    /// in true simulated time, not in the nodes' own clocks.
+    pub fn take_reports(&mut self) -> Vec<StatusReport> {
+        self.cluster.recorder.as_mut().map(ReportRecorder::take).unwrap_or_default()
+    }
+
+    /// Makes the run continue after its first violation, until there is [`Sim::harm`]. Call this on
+    /// a new [playground](crate::Options::playground), and inject `bug` whenever it runs.
+    ///
+    /// The invariant checker stops at the first violation, because its model no longer describes
+    /// the cluster. [`Sim::committed_term`] and [`Sim::effects`] then stop growing.
+    pub fn continue_until_harm(&mut self, bug: Bug) {
+        // Only this bug costs availability without causing a wrong response.
+        self.control = (bug == Bug::PromotesAtOnce).then(|| {
+            let mut control = Box::new(self.clone());
+            control.cluster.trace.turn_off();
+            (bug, control)
+        });
+        self.cluster.tolerates_violations = true;
+        self.clients.what_if = Some(WhatIf::default());
+    }
+
+    /// Returns the harm that ended a run in what-if mode, if any.
+    pub fn harm(&self) -> Option<&Harm> {
+        self.cluster.harm.as_ref()
     }
 
     fn handle_event(&mut self, event: Event) -> Check {
+        let cluster = &mut self.cluster;
         match event {
             Event::Arrive(flight) => self.arrive(*flight),
-            Event::Run(node) => {
-                let index = self.index_of(node);
-                self.nodes[index].run = None;
-                self.run(index, false)
-            }
-            Event::Wake(node) => {
-                let index = self.index_of(node);
-                self.nodes[index].wake = None;
-                self.run(index, true)
-            }
-            Event::WakeLinks(node) => self.wake_links(self.index_of(node)),
-            Event::Readable(socket) => self.read_socket(socket),
-            Event::Synced(node) => self.finish_sync(self.index_of(node)),
-            Event::Loaded(node) => {
-                let index = self.index_of(node);
-                self.nodes[index].loaded = None;
-                self.nodes[index].load(self.now);
-                self.run(index, false)
-            }
-            Event::Release(id, ticket) if self.nodes[self.index_of(id)].is_up() => {
-                self.checker.on_release(ticket);
-                self.deliver(id, Input::Release(ticket))
-            }
-            Event::PeerGone(id, peer) if self.nodes[self.index_of(id)].is_up() => {
-                self.deliver(id, Input::PeerGone(peer))
-            }
-            Event::Release(..) | Event::PeerGone(..) => Ok(()),
-            Event::Read(id, start, shares) => self.free_memory(id, start, shares),
-            Event::JobDone(id, start, job) => {
-                let index = self.index_of(id);
-                let node = &self.nodes[index];
-                if node.is_up() && node.starts == start {
-                    self.run_or_hold_job(index, job)
-                } else {
-                    Ok(())
+            Event::Run(id) => cluster.on_run(id),
+            Event::Wake(id) => cluster.on_wake(id),
+            Event::WakeLinks(id) => cluster.wake_links(cluster.index_of(id)),
+            Event::Readable(socket) => cluster.read_socket(socket),
+            Event::Synced(id) => cluster.finish_sync(cluster.index_of(id)),
+            Event::Loaded(id) => cluster.on_loaded(id),
+            Event::Release(id, ticket) => cluster.on_release(id, ticket),
+            Event::PeerGone(id, peer) => cluster.on_peer_gone(id, peer),
+            Event::Read(id, start, shares) => cluster.free_memory(id, start, shares),
+            Event::JobDone(id, start, job) => cluster.on_job_done(id, start, job),
+            Event::CheckpointWritten(id) => cluster.on_checkpoint_written(id),
+            Event::CloneReport(id, start, input) => cluster.on_clone_report(id, start, *input),
+            Event::Fetched(id, start, fetch) => cluster.finish_fetch(id, start, *fetch),
+            Event::Storage => on_storage_event(cluster),
+            Event::SpaceDrill => {
+                if self.space_drill.step(cluster)? {
+                    self.recovery.restart(cluster);
                 }
+                Ok(())
             }
-            Event::CheckpointWritten(id) => self.on_checkpoint_written(id),
-            Event::CloneReport(id, start, input) => self.on_clone_report(id, start, *input),
-            Event::Storage => self.on_storage_event(),
-            Event::SpaceDrill => self.on_space_drill_step(),
-            Event::Fetched(id, start, fetch) => self.finish_fetch(id, start, *fetch),
-            Event::Client(client) => self.poll_client(client),
+            Event::Client(client) => self.clients.poll(cluster, client),
             // A late repair from the fault plan must not cure the sick node.
             Event::Command(_) if self.sick_phase.is_some() || self.link_phase.is_some() => Ok(()),
             Event::Command(command) => self.execute(*command),
-            Event::FuzzClient => self.wake_fuzz_client(),
-            Event::ChangeMembers if self.is_recovering => Ok(()),
+            Event::FuzzClient => self.fuzzer.as_mut().map_or(Ok(()), |it| it.wake(cluster)),
+            Event::ChangeMembers | Event::FollowUp(..) if cluster.is_recovering => Ok(()),
             Event::ChangeMembers => {
-                self.schedule_change();
-                self.change_members()
+                self.operator.schedule_change(cluster);
+                self.operator.change_members(cluster)
             }
-            Event::Upgrade => self.continue_upgrade(),
+            Event::Upgrade => continue_upgrade(cluster, &mut self.operator),
             Event::FollowUp(kind, node) => self.follow_up(kind, node),
             Event::LivenessCheck => self.check_liveness(),
         }
     }
 
     fn arrive(&mut self, flight: Flight) -> Check {
-        let Flight { from, to, lost, .. } = flight;
-        let is_down = match to {
-            Endpoint::Node(node) => !self.nodes[self.index_of(node)].is_up(),
-            Endpoint::Client(_) => false,
-        };
-        let cut = self.network.is_cut(from, to);
-        // Drop operator requests that are no longer safe, or that arrive after the fault phase.
-        let unwanted = self.is_operator(from) && !self.allows_operator_request(&flight.packet);
-        let is_dropped = lost || is_down || cut || unwanted;
-        if let Some(attempt) = &mut self.workload.attempt {
-            attempt.on_arrival(&flight, is_dropped);
-        }
-        if is_dropped {
-            let one_way = cut && !self.network.is_cut(to, from);
-            self.coverage.on_drop(&flight, is_down, cut, one_way);
-            let Flight { packet, .. } = flight;
-            if let Packet::Request { ticket, .. } | Packet::Response { ticket, .. } = packet
-                && let Some(client) = self.clients.connections.on_loss(ticket)
-                && self.is_patient(client)
-            {
-                self.wake_client(client);
+        let Self { cluster, clients, operator, .. } = self;
+        let is_unwanted = operator.withdraws(cluster, &flight);
+        match cluster.arrive(flight, is_unwanted)? {
+            Some(Arrival::Response(client, _, response)) if client == operator.client => {
+                operator.handle_response(cluster, &response);
             }
-            self.trace.record(self.now, Some(to), TraceEvent::Lost { from, packet });
-            self.counters.lost += 1;
-            return Ok(());
-        }
-        if let (Endpoint::Node(from), Endpoint::Node(to)) = (from, to)
-            && self.is_stale_sender(from, to, flight.start)
-        {
-            return self.restart_stale_node(from);
-        }
-        self.deliver_flight(flight)
-    }
-
-    fn deliver_flight(&mut self, flight: Flight) -> Check {
-        self.record_message_age(self.now - flight.sent_at);
-        self.coverage.on_deliver(&self.nodes, &flight);
-        self.trace.delivered(self.now, &flight);
-        let Flight { to, packet, stamp, .. } = flight;
-        match (to, packet) {
-            (Endpoint::Node(node), Packet::Peer(envelope)) => {
-                self.record_stale_vote_response(&envelope);
-                self.checker.on_deliver(&envelope, stamp);
-                self.deliver(node, Input::Peer(envelope))
+            Some(Arrival::Response(_, ticket, response)) => {
+                clients.receive(cluster, ticket, response)?;
             }
-            (Endpoint::Node(node), Packet::Request { ticket, request }) => {
-                self.submit(node, ticket, request)
-            }
-            (Endpoint::Client(client), Packet::Response { response, .. })
-                if client == self.workload.operator() =>
-            {
-                self.handle_operator_response(&response);
-                Ok(())
-            }
-            (Endpoint::Client(_), Packet::Response { ticket, response }) => {
-                self.receive(ticket, response)
-            }
-            (Endpoint::Node(_), Packet::Response { .. }) | (Endpoint::Client(_), _) => {
-                unreachable!("clients send only requests and receive only responses")
-            }
-        }
-    }
-
-    fn send(&mut self, from: Endpoint, to: Endpoint, packet: Packet) -> Check {
-        let packet = match packet {
-            Packet::Peer(envelope) if self.options.network.frames => {
-                Packet::Peer(frames::decode_sent(&envelope, &frames::encode(&envelope))?)
-            }
-            packet => packet,
-        };
-        let start = match from {
-            Endpoint::Node(node) => self.nodes[self.index_of(node)].starts,
-            Endpoint::Client(_) => 0,
-        };
-        let stamp = match &packet {
-            Packet::Peer(envelope) => self.checker.on_send(envelope),
-            Packet::Request { .. } | Packet::Response { .. } => Stamp::default(),
-        };
-        if let Some(attempt) = &mut self.workload.attempt {
-            attempt.on_send(&packet);
-        }
-        let (flight, copy) = self.network.send(self.now, (from, start, stamp), to, packet);
-        self.coverage.sometimes.hit_if(copy.is_some() && !flight.lost, Point::Duplicate);
-        if let Packet::Response { ticket, .. } = flight.packet {
-            self.clients.connections.on_transfer(ticket, flight.arrives_at);
-        }
-        for flight in std::iter::once(flight).chain(copy) {
-            self.counters.messages += 1;
-            self.dispatch(flight);
+            Some(Arrival::Reset(client)) => clients.on_reset(cluster, client),
+            None => {}
         }
         Ok(())
     }
 
-    /// Ends the run if `check` failed or the cluster is livelocked.
-    fn finish_event(&mut self, check: Check) {
-        let check = check.and_then(|()| {
-            if self.events_now < EVENTS_PER_INSTANT_MAX {
-                Ok(())
-            } else {
-                Err(CheckFailure {
-                    property: Property::Liveness,
-                    facts: format!(
-                        "livelock: {EVENTS_PER_INSTANT_MAX} events without time advancing"
-                    ),
-                })
+    fn execute(&mut self, command: Command) -> Check {
+        let Self { cluster, clients, operator, .. } = self;
+        cluster.begin_command(&command);
+        match command {
+            Command::Add { .. }
+            | Command::Promote(_)
+            | Command::Remove(_)
+            | Command::Replace { .. }
+            | Command::Transfer(_) => operator.send_request(cluster, command)?,
+            Command::Write { key, value } => {
+                clients.script(cluster, key, Call::Set { value, condition: Condition::Any });
             }
-        });
-        let Err(failure) = check else { return };
-        if self.what_if.is_some() {
-            let kind = HarmKind::Fatal(failure.property);
-            return self.end_with_harm(Harm { kind, facts: failure.facts });
+            Command::WriteIf { key, value, condition } => {
+                clients.script(cluster, key, Call::Set { value, condition });
+            }
+            Command::Delete { key } => {
+                clients.script(cluster, key, Call::Delete { condition: Condition::Any });
+            }
+            Command::Read { key } => clients.script(cluster, key, Call::Get),
+            Command::Retry => clients.retry(cluster),
+            Command::PreferNode(node) => clients.workload.prefer_node(node),
+            Command::Watch { key, node } => clients.watch(cluster, key, node)?,
+            Command::Lock { client, action } => clients.lock(cluster, client, action)?,
+            Command::EndFaults => self.end_faults()?,
+            command => cluster.apply(command)?,
         }
-        self.record_violation(failure);
-        self.is_over = true;
+        Ok(())
     }
 
-    /// Adds a violation to the trace, and keeps it if it is the first.
-    fn record_violation(&mut self, CheckFailure { property, facts }: CheckFailure) {
-        let (at, event, seed) = (self.now, self.counters.events, self.options.seed);
-        let violation = Violation { property, at, event, seed, facts };
-        self.trace.record(at, None, TraceEvent::Violation(violation.clone()));
-        self.violation.get_or_insert(violation);
+    /// Lets the clients and the operator rely, at `node`, on an acknowledgement of this `kind`.
+    fn follow_up(&mut self, kind: Point, node: NodeId) -> Check {
+        self.cluster.send_follow_ups(node)?;
+        match kind {
+            Point::FaultAfterChange => self.operator.change_members(&mut self.cluster),
+            Point::FaultAfterWatchEvent
+            | Point::FaultAfterCompaction
+            | Point::FaultAfterLossOfAccess
+            | Point::FaultAfterAuthChange => self.clients.move_watcher(&mut self.cluster, node),
+            _ => Ok(()),
+        }
     }
 
-    /// Returns the node's position in `self.nodes`.
-    fn index_of(&self, node: NodeId) -> usize {
-        node.0 as usize - 1
+    /// Heals all faults. In a run with a fault plan, the cluster must then converge and serve a
+    /// final write and read of every key.
+    fn end_faults(&mut self) -> Check {
+        let cluster = &mut self.cluster;
+        cluster.heal_faults()?;
+        if cluster.options.faults.is_some() && !cluster.is_recovering {
+            cluster.is_recovering = true;
+            cluster.connections.slow_uplink = None;
+            self.recovery.begin_period(cluster);
+            self.clients.script_final_operations(cluster);
+        }
+        Ok(())
+    }
+
+    /// Starts the next drill, or else the stability phase, once the cluster has recovered.
+    fn check_for_recovery(&mut self) -> Check {
+        let cluster = &mut self.cluster;
+        let awaits_recovery = cluster.is_recovering && !self.stability.has_begun();
+        if !awaits_recovery || !has_recovered(cluster, &self.clients, self.repair_drill) {
+            return Ok(());
+        }
+        if let Some(deadline) = self.repair_drill.begin(cluster)? {
+            self.recovery.deadline = deadline;
+        } else if !self.space_drill.holds(cluster)? {
+            self.stability.begin(cluster, &self.clients.workload)?;
+        }
+        Ok(())
+    }
+
+    /// Runs at the end of a recovery period or of the stability phase, and in the later phases.
+    fn check_liveness(&mut self) -> Check {
+        let Self { cluster, clients, operator, .. } = self;
+        if let Some(phase) = &mut self.sick_phase {
+            return phase.check(cluster, clients, operator);
+        }
+        if let Some(phase) = &mut self.link_phase {
+            return phase.check(cluster);
+        }
+        let has_halted = cluster.atlas().allows_quorum_loss() && cluster.has_halted();
+        if Exemption::HaltAfterQuorumLoss.applies_if(has_halted) {
+            cluster.counters.halts += 1;
+            cluster.is_over = true;
+            return check_history(cluster, &clients.workload);
+        }
+        if self.stability.has_begun() {
+            self.check_stability()
+        } else if self.space_drill.is_running() {
+            Ok(())
+        } else {
+            self.recovery.check(cluster, clients, self.repair_drill)
+        }
+    }
+
+    /// Continues with the sick-node phase or the link phase once the cluster has stayed stable.
+    fn check_stability(&mut self) -> Check {
+        let Self { cluster, clients, operator, .. } = self;
+        match self.stability.check(cluster)? {
+            Verdict::Pending => Ok(()),
+            Verdict::Disturbed => {
+                self.recovery.begin_period(cluster);
+                self.check_for_recovery()
+            }
+            Verdict::Stable => {
+                check_final_state(cluster, &clients.workload)?;
+                self.sick_phase = SickPhase::begin(cluster, clients, operator)?;
+                if self.sick_phase.is_none() {
+                    self.link_phase = LinkPhase::begin(cluster, operator.client)?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Advances the control cluster to the current time, then executes `command` on it.
+    fn advance_control(&mut self, command: Option<&Command>) {
+        let Some((bug, control)) = &mut self.control else { return };
+        inject(None);
+        control.run_until(self.cluster.now);
+        if let Some(command) = command {
+            control.command(command.clone());
+        }
+        inject(Some(*bug));
     }
 }
 
-fn address(node: NodeId) -> String {
-    format!("node-{node}:8000")
-}
-
-fn cluster_id(members: &[Member]) -> ClusterId {
-    let addresses: Vec<&str> = members.iter().map(|member| member.address.as_str()).collect();
-    ClusterId::of(&addresses)
-}
+/// This build has no bugs to switch on or off.
+#[cfg(not(injected_bugs))]
+fn inject(_: Option<Bug>) {}

@@ -62,8 +62,6 @@ pub(crate) struct Workload {
     retries_now: bool,
     /// The node that the scripted client tries first.
     preferred_node: Option<NodeId>,
-    /// The scripted client's latest attempt.
-    pub(crate) attempt: Option<Attempt>,
 }
 
 #[derive(Clone, Debug)]
@@ -129,7 +127,6 @@ impl Workload {
             newest: BTreeMap::new(),
             retries_now: false,
             preferred_node: None,
-            attempt: None,
             options,
         }
     }
@@ -138,18 +135,18 @@ impl Workload {
         &self.history
     }
 
-    /// Returns the scripted client's current operation, if any.
-    pub(crate) fn pending_operation(&self) -> Option<PendingOperation> {
+    /// Returns the scripted client's current operation, if any, given its latest `attempt`.
+    pub(crate) fn pending_operation(&self, attempt: Option<Attempt>) -> Option<PendingOperation> {
         let client = &self.clients[0];
         let current = client.requester.current.as_ref()?;
         Some(PendingOperation {
             operation: client.in_flight.as_ref()?.operation,
             sent: current.sent,
             node: current.waiting.map(|(host, _)| host.node),
-            attempt: current.waiting.and(self.attempt),
+            attempt: current.waiting.and(attempt),
             retry_at: current.due_at,
             error: current.error,
-            session: self.attempt.filter(|_| current.sent > 0).and_then(|it| it.session),
+            session: attempt.filter(|_| current.sent > 0).and_then(|it| it.session),
             queued: client.script.len(),
         })
     }
@@ -176,7 +173,7 @@ impl Workload {
 
     /// Makes the scripted client stop waiting for a response. Returns whether it was waiting.
     pub(crate) fn abandon_attempt(&mut self) -> bool {
-        self.retries_now = self.pending_operation().is_some_and(|it| it.node.is_some());
+        self.retries_now = self.pending_operation(None).is_some_and(|it| it.node.is_some());
         self.retries_now
     }
 

@@ -7,7 +7,7 @@
 
 use crate::checker::{Check, CheckFailure, Property, ensure};
 use crate::checkpoints::Stage;
-use crate::cluster::Sim;
+use crate::cluster::state::Cluster;
 use crate::disk::{Append, Checkpoint};
 use crate::faults::DELAY_MAX;
 use crate::queue::Event;
@@ -19,7 +19,7 @@ use raft_kv_replica::{Effects, Replica};
 use raft_kv_store::Store;
 use std::time::Duration;
 
-impl Sim {
+impl Cluster {
     /// The longest time that it takes to encode a clone of the store.
     pub(super) fn checkpoint_max(&self) -> Duration {
         let storage = self.options.storage.as_ref();
@@ -137,7 +137,7 @@ impl Sim {
     }
 
     /// Reports that a node has written the files of its checkpoint, or has found no room for them.
-    pub(super) fn on_checkpoint_written(&mut self, id: NodeId) -> Check {
+    pub(crate) fn on_checkpoint_written(&mut self, id: NodeId) -> Check {
         let index = self.index_of(id);
         let node = &mut self.nodes[index];
         let Stage::Preparing(snapshot, _) = std::mem::take(&mut node.checkpoints.stage) else {

@@ -2,7 +2,7 @@
 //! does not outrun them.
 
 use crate::checker::{Check, Property, ensure};
-use crate::cluster::Sim;
+use crate::cluster::state::Cluster;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_consensus::LogSize;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The most bytes that one report of progress has.
 const PROGRESS_BYTES_MAX: u64 = 16 << 10;
 
-impl Sim {
+impl Cluster {
     /// Schedules the progress and the end of `holder`, which a node's replica has just registered.
     pub(super) fn hold_clone(&mut self, index: usize, holder: CloneHolder) {
         if self.options.storage.is_none() {
@@ -39,7 +39,7 @@ impl Sim {
     }
 
     /// Delivers a report on a clone, unless the node has crashed since its start number `start`.
-    pub(super) fn on_clone_report(&mut self, id: NodeId, start: u64, input: StorageInput) -> Check {
+    pub(crate) fn on_clone_report(&mut self, id: NodeId, start: u64, input: StorageInput) -> Check {
         let index = self.index_of(id);
         let node = &mut self.nodes[index];
         if !node.is_up() || node.starts != start {

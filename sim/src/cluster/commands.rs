@@ -1,25 +1,28 @@
-//! Executes [`Command`]s: crashes, partitions, disk and clock faults, and scripted client requests.
+//! Executes [`Command`]s: crashes, partitions, and disk and clock faults.
 
 use crate::checker::{Check, Exemption};
 use crate::clock::{Clock, TRUE_RATE_PPM};
-use crate::cluster::Sim;
+use crate::cluster::state::Cluster;
 use crate::faults::{Command, DELAY_MAX, MessageAction, RATE_PPM_MAX, RATE_PPM_MIN};
-use crate::linearizability::Call;
 use crate::network::{Endpoint, Flight, Packet};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
-use crate::workload::scripted_watcher::ScriptedWatcher;
 use raft_kv_consensus::{Configuration, Extensions};
-use raft_kv_protocol::api::Condition;
-use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_replica::Input;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-impl Sim {
-    pub(super) fn execute(&mut self, command: Command) -> Check {
+impl Cluster {
+    /// Executes a command that concerns only the nodes, their disks or the network.
+    pub(crate) fn execute(&mut self, command: Command) -> Check {
+        self.begin_command(&command);
+        self.apply(command)
+    }
+
+    /// Records a command, whoever executes it, and sometimes adds a false report of a crash.
+    pub(crate) fn begin_command(&mut self, command: &Command) {
         self.trace.record(self.now, None, TraceEvent::Command(command.clone()));
         self.counters.faults += u64::from(command.is_fault());
         if self.options.reports_crashes
@@ -30,6 +33,10 @@ impl Sim {
             self.coverage.sometimes.hit(Point::FalseCrashReport);
             self.report_crash(leader);
         }
+    }
+
+    /// Does the work of [`Cluster::execute`] for a command that has begun.
+    pub(crate) fn apply(&mut self, command: Command) -> Check {
         match command {
             Command::Crash(node) => self.with_node(node, Self::crash),
             Command::CrashLeader => self.for_each_node(Self::is_leader, Self::crash),
@@ -37,7 +44,7 @@ impl Sim {
             Command::Restart(node) => self.with_node(node, Self::restart),
             // Spares that have never run need an explicit `Restart`.
             Command::RestartAll => {
-                self.for_each_node(|sim, index| sim.nodes[index].starts > 0, Self::restart)
+                self.for_each_node(|cluster, index| cluster.nodes[index].starts > 0, Self::restart)
             }
             Command::Pause(node) => self.with_node(node, Self::pause),
             Command::PauseLeader => self.for_each_node(Self::is_leader, Self::pause),
@@ -66,14 +73,15 @@ impl Sim {
                 }
                 Ok(())
             }
-            Command::IsolateLeader => self.for_each_node(Self::is_leader, |sim, index| {
-                sim.split(&BTreeSet::from([sim.nodes[index].id]), Self::cut);
+            Command::IsolateLeader => self.for_each_node(Self::is_leader, |cluster, index| {
+                cluster.split(&BTreeSet::from([cluster.nodes[index].id]), Self::cut);
                 Ok(())
             }),
-            Command::DeafenLeader => self.for_each_node(Self::is_leader, |sim, index| {
-                let leader = sim.nodes[index].id;
-                let others = sim.nodes.iter().map(|node| node.id).filter(|node| *node != leader);
-                others.for_each(|other| sim.network.cut(other, leader));
+            Command::DeafenLeader => self.for_each_node(Self::is_leader, |cluster, index| {
+                let leader = cluster.nodes[index].id;
+                let others =
+                    cluster.nodes.iter().map(|node| node.id).filter(|node| *node != leader);
+                others.for_each(|other| cluster.network.cut(other, leader));
                 Ok(())
             }),
             Command::HealAll if self.is_recovering => {
@@ -95,10 +103,10 @@ impl Sim {
                 Ok(())
             }
             Command::SlowDisk { node, sync } => {
-                self.with_node(node, |sim, index| sim.set_sync_latency(index, sync))
+                self.with_node(node, |cluster, index| cluster.set_sync_latency(index, sync))
             }
             Command::FullDisk { node, is_full } => {
-                self.with_node(node, |sim, index| sim.fill_disk(index, is_full))
+                self.with_node(node, |cluster, index| cluster.fill_disk(index, is_full))
             }
             // No new faults are injected after the fault phase.
             Command::ReplayMessages if self.is_recovering || self.options.network.no_duplicates => {
@@ -111,53 +119,22 @@ impl Sim {
                 }
                 Ok(())
             }
-            Command::FailSync(node) => self.with_node(node, |sim, index| {
-                sim.nodes[index].sync_fails = true;
+            Command::FailSync(node) => self.with_node(node, |cluster, index| {
+                cluster.nodes[index].sync_fails = true;
                 Ok(())
             }),
             Command::Wipe(node) => self.with_node(node, Self::wipe),
             Command::Corrupt { node, kind, selector } => {
-                self.with_node(node, |sim, index| sim.corrupt_disk(index, kind, selector))
+                self.with_node(node, |cluster, index| cluster.corrupt_disk(index, kind, selector))
             }
             Command::BackUp(node) => self.with_node(node, Self::back_up),
             Command::RestoreBackup(node) => self.with_node(node, Self::restore_backup),
-            Command::Add { .. }
-            | Command::Promote(_)
-            | Command::Remove(_)
-            | Command::Replace { .. }
-            | Command::Transfer(_) => self.send_operator_request(command),
             Command::Abandon(nodes) => {
                 self.nodes.iter_mut().for_each(|node| node.abandoned |= nodes.contains(&node.id));
                 Ok(())
             }
-            Command::Write { key, value } => {
-                self.script(key, Call::Set { value, condition: Condition::Any });
-                Ok(())
-            }
-            Command::Read { key } => {
-                self.script(key, Call::Get);
-                Ok(())
-            }
-            Command::Retry => {
-                if self.workload.abandon_attempt() {
-                    self.wake_client(0);
-                }
-                Ok(())
-            }
-            Command::PreferNode(node) => {
-                self.workload.prefer_node(node);
-                Ok(())
-            }
-            Command::WriteIf { key, value, condition } => {
-                self.script(key, Call::Set { value, condition });
-                Ok(())
-            }
-            Command::Delete { key } => {
-                self.script(key, Call::Delete { condition: Condition::Any });
-                Ok(())
-            }
             Command::SetClock { node, rate_ppm } => {
-                self.with_node(node, |sim, index| sim.set_clock_rate(index, rate_ppm))
+                self.with_node(node, |cluster, index| cluster.set_clock_rate(index, rate_ppm))
             }
             Command::FireTimer(node) => self.with_node(node, Self::fire_timer),
             Command::Snapshot(node) => self.with_node(node, Self::request_snapshot),
@@ -173,17 +150,20 @@ impl Sim {
                 self.intercept(id, action);
                 Ok(())
             }
-            Command::Watch { key, node } => {
-                self.watcher.command = Some((key, node));
-                self.poll_client(ScriptedWatcher::NUMBER)
-            }
-            // A run with a fault plan ends only when all leases have expired.
-            Command::Lock { .. } if self.options.faults.is_some() => Ok(()),
-            Command::Lock { client, action } => {
-                self.lock_clients[client as usize].on_action(action);
-                self.poll_client(client.number())
-            }
-            Command::EndFaults => self.end_faults(),
+            Command::Add { .. }
+            | Command::Promote(_)
+            | Command::Remove(_)
+            | Command::Replace { .. }
+            | Command::Transfer(_)
+            | Command::Write { .. }
+            | Command::Read { .. }
+            | Command::Retry
+            | Command::PreferNode(_)
+            | Command::WriteIf { .. }
+            | Command::Delete { .. }
+            | Command::Watch { .. }
+            | Command::Lock { .. }
+            | Command::EndFaults => unreachable!("the command concerns more than the cluster"),
         }
     }
 
@@ -194,7 +174,7 @@ impl Sim {
     }
 
     /// Applies `action` to every node that matches `filter` before the first action runs.
-    pub(super) fn for_each_node(
+    pub(crate) fn for_each_node(
         &mut self,
         filter: fn(&Self, usize) -> bool,
         action: fn(&mut Self, usize) -> Check,
@@ -205,7 +185,7 @@ impl Sim {
     }
 
     /// Returns whether the node is the leader with the highest term. Stale leaders do not count.
-    pub(super) fn is_leader(&self, index: usize) -> bool {
+    pub(crate) fn is_leader(&self, index: usize) -> bool {
         let term = |index: usize| {
             let node = &self.nodes[index];
             node.replica().filter(|_| node.is_leader()).map(|replica| replica.raft().term())
@@ -213,7 +193,7 @@ impl Sim {
         term(index).is_some() && term(index) == (0..self.nodes.len()).filter_map(term).max()
     }
 
-    pub(super) fn crash(&mut self, index: usize) -> Check {
+    pub(crate) fn crash(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
         if !node.is_up() {
             return Ok(());
@@ -231,7 +211,7 @@ impl Sim {
         keys.into_iter().for_each(|key| self.queue.cancel(key));
         self.counters.crashes += 1;
         self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Crashed);
-        for client in self.clients.connections.clients_of(id) {
+        for client in self.client_connections.clients_of(id) {
             self.wake_client(client);
         }
         if self.options.network.has_connections {
@@ -416,7 +396,7 @@ impl Sim {
         let enough =
             !self.atlas().is_change_pending() && self.atlas().has_intact_quorum(&abandoned);
         self.nodes.iter_mut().for_each(|node| node.abandoned &= enough);
-        self.for_each_node(|sim, index| sim.nodes[index].abandoned, Self::fail_permanently)
+        self.for_each_node(|cluster, index| cluster.nodes[index].abandoned, Self::fail_permanently)
     }
 
     /// Fails a node permanently in a random way: it is down, cannot receive, cannot send, or is
@@ -451,47 +431,26 @@ impl Sim {
     }
 
     /// Whether the cluster must stay available beside a node that runs but is partly connected.
-    pub(super) fn tolerates_partial_failure(&self) -> bool {
+    pub(crate) fn tolerates_partial_failure(&self) -> bool {
         let lacks_extension = self.options.extensions != Extensions::default();
         !Exemption::PartialFailureWithoutExtensions.applies_if(lacks_extension)
     }
 
-    /// Queues an operation for the scripted client.
-    pub(super) fn script(&mut self, key: Bytes, call: Call) {
-        let idle = self.workload.is_idle();
-        self.workload.script(key, call);
-        if idle {
-            self.wake_client(0);
-        }
-    }
-
-    /// Heals all faults. In a run with a fault plan, the cluster must then converge and serve a
-    /// final write and read of every key.
-    fn end_faults(&mut self) -> Check {
+    /// Heals all faults.
+    pub(crate) fn heal_faults(&mut self) -> Check {
         self.network.end_faults();
         self.connections.blocked.clear();
         self.connections.bytes_per_heartbeat = None;
         self.abandon()?;
-        self.for_each_node(|_, _| true, |sim, index| sim.set_sync_latency(index, None))?;
-        self.for_each_node(|_, _| true, |sim, index| sim.fill_disk(index, false))?;
+        self.for_each_node(|_, _| true, |cluster, index| cluster.set_sync_latency(index, None))?;
+        self.for_each_node(|_, _| true, |cluster, index| cluster.fill_disk(index, false))?;
         self.nodes.iter_mut().for_each(|node| node.sync_fails = false);
         self.for_each_node(|_, _| true, Self::reset_clock_rate)?;
         self.release_held_messages();
         // Corruption heals now, but a node opens its value files only when it starts.
         self.nodes.iter_mut().for_each(|node| node.disk.bad_bytes.clear());
         self.for_each_node(Self::lacks_value_file, Self::crash)?;
-        self.for_each_node(|sim, index| !sim.nodes[index].abandoned, Self::restart)?;
-        self.for_each_node(|_, _| true, Self::resume)?;
-        if self.options.faults.is_some() && !self.is_recovering {
-            self.is_recovering = true;
-            self.connections.slow_uplink = None;
-            self.begin_recovery_period();
-            for key in self.workload.keys().collect::<Vec<_>>() {
-                let value = Bytes::from("after all");
-                self.script(key.clone(), Call::Set { value, condition: Condition::Any });
-                self.script(key, Call::Get);
-            }
-        }
-        Ok(())
+        self.for_each_node(|cluster, index| !cluster.nodes[index].abandoned, Self::restart)?;
+        self.for_each_node(|_, _| true, Self::resume)
     }
 }

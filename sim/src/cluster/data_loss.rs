@@ -2,8 +2,8 @@
 //! follow. The [`FaultAtlas`](super::fault_atlas::FaultAtlas) decides when they are allowed.
 
 use crate::checker::{Check, CheckFailure, Exemption};
-use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
+use crate::cluster::state::Cluster;
 use crate::disk::Disk;
 use crate::faults::CorruptionKind;
 use crate::network::Endpoint;
@@ -19,10 +19,9 @@ use raft_kv_replica::{Envelope, PeerBody};
 /// A node's first incarnation equals its ID. Later incarnations are numbered upwards from here.
 const LATER_INCARNATIONS_BASE: u64 = 1_000;
 
-impl Sim {
-    /// Returns whether [`Command::Wipe`](crate::Command::Wipe) would take effect on this node. It
-    /// is ignored if too few other nodes still have the data.
-    pub fn may_wipe(&self, node: NodeId) -> bool {
+impl Cluster {
+    /// Returns whether the atlas allows [`Cluster::wipe`] for this node.
+    pub(crate) fn may_wipe(&self, node: NodeId) -> bool {
         let index = self.index_of(node);
         self.may_bootstrap_again(index) || self.atlas().may_lose(index, Loss::Detected)
     }
@@ -150,7 +149,7 @@ impl Sim {
 
     /// Returns whether the cluster has halted correctly after a majority lost its data: there is no
     /// leader, and the loss was reported if any node was able to detect it.
-    pub(super) fn has_halted(&self) -> bool {
+    pub(crate) fn has_halted(&self) -> bool {
         let atlas = self.atlas();
         let no_leader = !self.nodes.iter().any(Node::is_leader);
         let no_quorum = !atlas.has_intact_quorum(&|node| self.nodes[self.index_of(node)].abandoned);

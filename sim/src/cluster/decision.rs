@@ -3,14 +3,14 @@
 //! The simulated operator has run `init` for the incarnations that may bootstrap the cluster, and
 //! starts all others with `--no-bootstrap`. [`disasters`](crate::disasters) has the default flags.
 
-use crate::cluster::{Sim, address, cluster_id};
+use crate::cluster::state::{Cluster, address, cluster_id};
 use crate::disk::Found;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Incarnation;
 use raft_kv_replica::fencing::Fence;
 use raft_kv_replica::startup::{Answer, Bootstrap, Content, Decision, Directory, Flags, decide};
 
-impl Sim {
+impl Cluster {
     /// Decides what a node does with the log that it has `found`, or with a corrupt directory.
     pub(super) fn decide(&self, index: usize, found: Option<&Found>) -> Decision {
         let node = &self.nodes[index];

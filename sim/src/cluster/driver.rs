@@ -1,8 +1,8 @@
 //! The simulated driver of a running node: feeds the replica its inputs, and executes its effects.
 
 use crate::checker::{Check, Exemption, Property, View, check_quorum_active, ensure};
-use crate::cluster::Sim;
 use crate::cluster::startup::cannot_load;
+use crate::cluster::state::Cluster;
 use crate::disk::{Append, with_bad_bytes};
 use crate::network::{Endpoint, Packet};
 use crate::node::defragment;
@@ -12,6 +12,7 @@ use crate::trace::TraceEvent;
 use crate::workload::access::login_setup;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_consensus::Event as RaftEvent;
+use raft_kv_protocol::api::WatchEvent;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::time::Instant;
 use raft_kv_replica::{Effects, Input, Replica};
@@ -19,9 +20,9 @@ use raft_kv_store::Accounts;
 use raft_kv_store::fair::{Holder, Share};
 use std::time::Duration;
 
-impl Sim {
+impl Cluster {
     /// Queues an input for a node, which processes it at once or after a random batching delay.
-    pub(super) fn deliver(&mut self, node: NodeId, input: Input) -> Check {
+    pub(crate) fn deliver(&mut self, node: NodeId, input: Input) -> Check {
         let index = self.index_of(node);
         if !self.nodes[index].receive(input) {
             self.counters.lost += 1;
@@ -70,7 +71,7 @@ impl Sim {
             waiting
         };
         self.coverage.sometimes.hit_if(count < waiting, Point::PartialBatch);
-        node.work(self.now, count, wake, self.what_if.is_some())?;
+        node.work(self.now, count, wake, self.tolerates_violations)?;
         if wake
             && !Exemption::NoCheckQuorum.applies_if(!self.options.extensions.check_quorum)
             && let Some(replica) = &node.replica
@@ -116,8 +117,8 @@ impl Sim {
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
             recorder.add(index, &effects);
+            recorder.report(&self.nodes, index, self.now);
         }
-        self.report(index);
         self.trigger_on_effects(self.nodes[index].id, &effects);
         let checkpoint = self.divert_checkpoint(&mut effects);
         let Some(replica) = &self.nodes[index].replica else { return Ok(()) };
@@ -126,7 +127,7 @@ impl Sim {
             self.trace.event(self.now, id, event);
             match event {
                 RaftEvent::BecameLeader { .. } => self.counters.elections += 1,
-                RaftEvent::TimeoutNowReceived { .. } => self.operator.transfer_campaigns += 1,
+                RaftEvent::TimeoutNowReceived { .. } => self.transfer_campaigns += 1,
                 RaftEvent::QuorumLost { .. } => self.is_loss_reported = true,
                 RaftEvent::Confirmed => is_confirmed = true,
                 RaftEvent::SnapshotTaken { .. } => self.counters.snapshots_taken += 1,
@@ -172,9 +173,12 @@ impl Sim {
         }
         effects.fetches.into_iter().for_each(|fetch| self.begin_fetch(index, fetch));
         for (stream, response) in effects.watch {
-            self.fuzz_client.on_watch_response(stream, &response);
-            self.extend_space_drill(&response);
-            if let Some(client) = self.clients.connections.on_watched(stream, response) {
+            if matches!(response.event, WatchEvent::Changes { .. }) {
+                self.changes_delivered_at = Some(self.now);
+            }
+            if FuzzClient::owns(stream) {
+                self.direct_watch_responses.push((stream, response));
+            } else if let Some(client) = self.client_connections.on_watched(stream, response) {
                 self.wake_client(client);
             }
         }
@@ -213,9 +217,10 @@ impl Sim {
         }
     }
 
-    pub(super) fn free_memory(&mut self, id: NodeId, start: u64, shares: Vec<Share>) -> Check {
+    pub(crate) fn free_memory(&mut self, id: NodeId, start: u64, shares: Vec<Share>) -> Check {
         let index = self.index_of(id);
-        let is_running = |sim: &Self| sim.nodes[index].is_up() && sim.nodes[index].starts == start;
+        let is_running =
+            |cluster: &Self| cluster.nodes[index].is_up() && cluster.nodes[index].starts == start;
         let inputs = if is_running(self) {
             self.nodes[index].memory.free(shares, !self.is_recovering)
         } else {
@@ -314,7 +319,7 @@ impl Sim {
         }
     }
 
-    pub(super) fn finish_sync(&mut self, index: usize) -> Check {
+    pub(crate) fn finish_sync(&mut self, index: usize) -> Check {
         let node = &mut self.nodes[index];
         node.synced = None;
         if std::mem::take(&mut node.sync_fails) {

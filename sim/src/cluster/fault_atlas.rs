@@ -12,7 +12,7 @@
 //! Runs that allow quorum loss skip the first condition, and check that the cluster halts instead.
 
 use crate::checker::Exemption;
-use crate::cluster::Sim;
+use crate::cluster::state::Cluster;
 use crate::network::Packet;
 use crate::node::Node;
 use raft_kv_consensus::{Change, Configuration, Goal, Role};
@@ -33,13 +33,13 @@ pub(super) enum Loss {
 
 /// A view of the simulation that knows which disks hold each entry and configuration.
 #[derive(Clone, Copy)]
-pub(super) struct FaultAtlas<'a> {
-    sim: &'a Sim,
+pub(crate) struct FaultAtlas<'a> {
+    cluster: &'a Cluster,
 }
 
-impl Sim {
-    pub(super) fn atlas(&self) -> FaultAtlas<'_> {
-        FaultAtlas { sim: self }
+impl Cluster {
+    pub(crate) fn atlas(&self) -> FaultAtlas<'_> {
+        FaultAtlas { cluster: self }
     }
 }
 
@@ -47,16 +47,16 @@ impl FaultAtlas<'_> {
     /// Returns whether the node at `index` may lose data now.
     pub(super) fn may_lose(self, index: usize, loss: Loss) -> bool {
         // The checker's records of the disks end at the first violation.
-        if self.sim.violation.is_some() {
+        if self.cluster.violation.is_some() {
             return false;
         }
-        let id = self.sim.nodes[index].id;
-        let is_incarnation_known = self.sim.checker.configurations().all(|configuration| {
+        let id = self.cluster.nodes[index].id;
+        let is_incarnation_known = self.cluster.checker.configurations().all(|configuration| {
             let member = configuration.members.get(&id);
             member.is_none_or(|member| member.incarnation != Incarnation::UNKNOWN)
         });
         let is_survivable = is_incarnation_known
-            && !self.sim.is_recovering
+            && !self.cluster.is_recovering
             && !self.is_change_pending()
             && (self.allows_quorum_loss() || self.has_intact_quorum(&|node| node == id))
             && self.no_stale_node_is_electable(index, loss);
@@ -64,23 +64,23 @@ impl FaultAtlas<'_> {
     }
 
     /// Returns whether this run lets any number of nodes lose their data.
-    pub(super) fn allows_quorum_loss(self) -> bool {
-        self.sim.options.faults.as_ref().is_some_and(|faults| faults.allow_quorum_loss)
+    pub(crate) fn allows_quorum_loss(self) -> bool {
+        self.cluster.options.faults.as_ref().is_some_and(|faults| faults.allow_quorum_loss)
     }
 
     /// Returns whether every configuration that may take effect has a quorum of intact voters,
     /// not counting the `excluded` nodes.
     pub(super) fn has_intact_quorum(self, excluded: &dyn Fn(NodeId) -> bool) -> bool {
-        let mut configurations = self.sim.checker.configurations();
+        let mut configurations = self.cluster.checker.configurations();
         configurations.all(|configuration| self.keeps_quorum(configuration, excluded))
     }
 
     /// Returns whether the cluster can survive a membership change. The leader would reject an
     /// unsafe change, but may not know yet which nodes have lost data (see docs/guarantees.md).
-    pub(super) fn may_change(self, change: &Change) -> bool {
-        let members_max = self.sim.options.limits.members_max;
+    pub(crate) fn may_change(self, change: &Change) -> bool {
+        let members_max = self.cluster.options.limits.members_max;
         let none = |_| false;
-        let configurations = self.sim.checker.configurations();
+        let configurations = self.cluster.checker.configurations();
         let is_survivable = configurations
             .filter_map(|configuration| configuration.after(change, members_max).ok())
             .all(|next| self.keeps_quorum(&next, &none) || !self.has_intact_quorum(&none));
@@ -94,7 +94,7 @@ impl FaultAtlas<'_> {
             configuration
                 .has_quorum(|voter| !excluded(voter) && self.is_intact(configuration, voter))
         };
-        let members_max = self.sim.options.limits.members_max;
+        let members_max = self.cluster.options.limits.members_max;
         let mut reachable = vec![current.clone()];
         for (learner, goal) in &current.learners {
             if *goal == Goal::Stay {
@@ -113,7 +113,7 @@ impl FaultAtlas<'_> {
 
     /// Returns whether a voter has the incarnation that `configuration` admitted, and all its data.
     pub(super) fn is_intact(self, configuration: &Configuration, voter: NodeId) -> bool {
-        let Some(node) = self.sim.nodes.get(voter.0 as usize - 1) else { return false };
+        let Some(node) = self.cluster.nodes.get(voter.0 as usize - 1) else { return false };
         let admitted = configuration.members.get(&voter).map(|member| member.incarnation);
         let is_admitted = match admitted {
             Some(Incarnation::UNKNOWN) => node.is_first_incarnation(),
@@ -137,16 +137,16 @@ impl FaultAtlas<'_> {
             };
             saw_log_revert || other.rejects(node.id, node.process())
         };
-        let lacks_entries = self.sim.checker.last_on_disk(node.id) < node.last_before_rollback;
-        lacks_entries || self.sim.nodes.iter().any(detects)
+        let lacks_entries = self.cluster.checker.last_on_disk(node.id) < node.last_before_rollback;
+        lacks_entries || self.cluster.nodes.iter().any(detects)
     }
 
     /// Returns whether a membership change request is in flight or queued at a node. The
     /// configuration that it leads to is not known yet.
     pub(super) fn is_change_pending(self) -> bool {
         let is_change = |request: &Request| matches!(request, Request::Change { .. });
-        let mut queued = self.sim.nodes.iter().flat_map(|node| node.inbox());
-        let mut in_flight = self.sim.flights();
+        let mut queued = self.cluster.nodes.iter().flat_map(|node| node.inbox());
+        let mut in_flight = self.cluster.flights();
         queued.any(|input| match input {
             Input::Client { request, .. } | Input::Call { request, .. } => is_change(request),
             _ => false,
@@ -159,7 +159,7 @@ impl FaultAtlas<'_> {
     /// Checks condition 3 of the module documentation, assuming that the node at `index` has
     /// suffered `loss`.
     fn no_stale_node_is_electable(self, index: usize, loss: Loss) -> bool {
-        let Sim { nodes, checker, .. } = self.sim;
+        let Cluster { nodes, checker, .. } = self.cluster;
         let victim = &nodes[index];
         let committed = checker.last_committed();
         let last_entry = |node: &Node| match (node.id == victim.id, loss) {
@@ -204,24 +204,24 @@ impl FaultAtlas<'_> {
     /// Returns whether a reachable peer would reject the node's data directory as stale if the
     /// node started now with this start count.
     pub(super) fn is_stale_start_detected(self, index: usize, start_count: u64) -> bool {
-        let node = &self.sim.nodes[index];
+        let node = &self.cluster.nodes[index];
         let start = StartId::new(start_count as u32, u32::MAX);
         let process = Process { incarnation: node.incarnation(), start };
-        let mut others = self.sim.nodes.iter();
+        let mut others = self.cluster.nodes.iter();
         others.any(|other| self.is_reachable(node.id, other) && other.rejects(node.id, process))
     }
 
     /// Returns whether `peer` would respond to `node` now.
     pub(super) fn is_reachable(self, node: NodeId, peer: &Node) -> bool {
-        peer.is_up() && !peer.is_paused() && self.sim.network.is_connected(node, peer.id)
+        peer.is_up() && !peer.is_paused() && self.cluster.network.is_connected(node, peer.id)
     }
 
     /// Returns whether no candidate still counts a vote that the node at `index` has cast, and no
     /// leader is left whom it has promised to ignore. That holds in practice, since it takes longer
     /// than an election timeout to put an old copy back.
     pub(super) fn are_elections_over(self, index: usize) -> bool {
-        let term = self.sim.checker.term_on_disk(self.sim.nodes[index].id);
-        let mut rafts = self.sim.nodes.iter().filter_map(Node::replica).map(Replica::raft);
+        let term = self.cluster.checker.term_on_disk(self.cluster.nodes[index].id);
+        let mut rafts = self.cluster.nodes.iter().filter_map(Node::replica).map(Replica::raft);
         rafts.all(|raft| match raft.role() {
             Role::Follower(_) => true,
             Role::Candidate(_) => false,

@@ -1,7 +1,7 @@
 //! Serves lagging followers and archivers from a node's disk, with late reads and corrupt files.
 
 use crate::checker::{Check, Property, ensure};
-use crate::cluster::Sim;
+use crate::cluster::state::Cluster;
 use crate::disk::with_bad_bytes;
 use crate::queue::Event;
 use crate::sometimes::Point;
@@ -20,7 +20,7 @@ const LATE_READ_TIMEOUTS: u32 = 2;
 /// How many entries an audit of the log reads.
 const AUDITED_ENTRIES: u64 = 32;
 
-impl Sim {
+impl Cluster {
     /// Whether nodes serve all that their disks have; see
     /// [`DiskOptions::old_entries`](crate::options::DiskOptions::old_entries).
     pub(super) fn serves_old_entries(&self) -> bool {
@@ -88,7 +88,7 @@ impl Sim {
     }
 
     /// Reads the disk as it is now, for the process that `start` numbers.
-    pub(super) fn finish_fetch(&mut self, id: NodeId, start: u64, fetch: Fetch) -> Check {
+    pub(crate) fn finish_fetch(&mut self, id: NodeId, start: u64, fetch: Fetch) -> Check {
         let index = self.index_of(id);
         if !self.nodes[index].is_up() || self.nodes[index].starts != start {
             return Ok(());

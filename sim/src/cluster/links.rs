@@ -5,7 +5,7 @@
 //! corrupts the frame.
 
 use crate::checker::{Check, CheckFailure, Property, ensure};
-use crate::cluster::{Sim, address, cluster_id};
+use crate::cluster::state::{Cluster, address, cluster_id};
 use crate::connections::SocketId;
 use crate::network::{Endpoint, Flight, Packet};
 use crate::queue::Event;
@@ -24,7 +24,7 @@ use std::time::Duration;
 /// The fraction of the losses that break their connection.
 const BREAK_PPM: u32 = 30_000;
 
-impl Sim {
+impl Cluster {
     /// Creates the links of a node that has just started.
     pub(super) fn start_links(&mut self, index: usize) {
         let node = &mut self.nodes[index];
@@ -75,7 +75,7 @@ impl Sim {
         mut envelopes: Vec<Envelope>,
         events: &[RaftEvent],
     ) {
-        envelopes.retain(|envelope| !self.loses_in_link_phase(envelope));
+        envelopes.retain(|envelope| !self.loses_silently(envelope));
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
         let (Some(links), Some(replica)) = (&mut node.links, &node.replica) else { return };
@@ -94,6 +94,12 @@ impl Sim {
             }
         }
         self.flush_links(index);
+    }
+
+    fn loses_silently(&mut self, envelope: &Envelope) -> bool {
+        let is_lost = self.silent_loss.take_if(|loss| loss.applies_to(&envelope.body)).is_some();
+        self.coverage.sometimes.hit_if(is_lost, Point::ForwardLostSilently);
+        is_lost
     }
 
     /// Sends the frames that a node's links have ready, and schedules their timer.
@@ -116,7 +122,7 @@ impl Sim {
         frames.into_iter().for_each(|(socket, frame)| self.transmit(socket.other(), frame));
     }
 
-    pub(super) fn wake_links(&mut self, index: usize) -> Check {
+    pub(crate) fn wake_links(&mut self, index: usize) -> Check {
         let node = &mut self.nodes[index];
         let (now, later) = (node.time(self.now), self.now + self.options.timing.heartbeat_interval);
         node.links_wake = node.is_paused().then(|| self.queue.at(later, Event::WakeLinks(node.id)));
@@ -172,7 +178,7 @@ impl Sim {
     /// Lets a process that is no member link with a node, forward a write, and say that the node's
     /// directory is stale. Neither may have an effect on a node that knows the members. The
     /// checker notices the write, since no client has asked for it.
-    pub(super) fn visit_as_non_member(&mut self, id: NodeId, request: Request) -> Check {
+    pub(crate) fn visit_as_non_member(&mut self, id: NodeId, request: Request) -> Check {
         let (index, caller) = (self.index_of(id), self.options.trusted_caller());
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
@@ -231,7 +237,8 @@ impl Sim {
             progress_ppm: 0,
             since: sent.at,
             stamp: sent.stamp,
-        })
+        })?;
+        Ok(())
     }
 
     fn dial(&mut self, from: (NodeId, u64), connection: ConnectionId) {
@@ -268,7 +275,7 @@ impl Sim {
 
     /// Loses all further frames of a connection. The first `told` of its two ends are reset after
     /// `delay`, and the others are left half-open.
-    pub(super) fn break_connection(&mut self, socket: SocketId, told: usize, delay: Duration) {
+    pub(crate) fn break_connection(&mut self, socket: SocketId, told: usize, delay: Duration) {
         let points = [Point::ConnectionVanished, Point::ConnectionHalfOpen, Point::ConnectionReset];
         self.coverage.sometimes.hit(points[told]);
         for (number, id) in [socket, socket.other()].into_iter().enumerate() {
@@ -325,7 +332,7 @@ impl Sim {
     }
 
     /// Passes the next frame of a socket to its node, unless a cut or a pause holds it back.
-    pub(super) fn read_socket(&mut self, id: SocketId) -> Check {
+    pub(crate) fn read_socket(&mut self, id: SocketId) -> Check {
         let Some(socket) = self.connections.sockets.get(&id) else { return Ok(()) };
         let (index, (peer, peer_start)) = (self.index_of(socket.node), socket.remote);
         if self.is_cut(peer, socket.node) || self.nodes[index].is_paused() {

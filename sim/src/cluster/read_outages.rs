@@ -5,7 +5,7 @@
 //! in that a node exits if the errors last.
 
 use crate::checker::Check;
-use crate::cluster::Sim;
+use crate::cluster::state::Cluster;
 use crate::disk::during_outage;
 use crate::faults::Command;
 use crate::node::ReadOutage;
@@ -22,9 +22,9 @@ const LAG_LIMITS_MAX: u32 = 3;
 /// The probability that an outage with errors lasts until its node gives up.
 const EXIT_PPM: u32 = 200_000;
 
-impl Sim {
+impl Cluster {
     /// Starts an outage of a random kind and length, unless the node has one.
-    pub(super) fn begin_random_outage(&mut self, index: usize) {
+    pub(crate) fn begin_random_outage(&mut self, index: usize) {
         let node = &self.nodes[index];
         if node.read_outage.is_some_and(|outage| outage.is_reported || self.now < outage.ends_at) {
             return;
@@ -44,13 +44,13 @@ impl Sim {
         }
     }
 
-    pub(super) fn begin_outage(&mut self, index: usize, ends_at: Instant, has_errors: bool) {
+    pub(crate) fn begin_outage(&mut self, index: usize, ends_at: Instant, has_errors: bool) {
         self.nodes[index].read_outage =
             Some(ReadOutage { ends_at, has_errors, is_reported: false });
     }
 
     /// Whether the reads of any node still hang. An outage does not end with the other faults.
-    pub(super) fn has_read_outage(&self) -> bool {
+    pub(crate) fn has_read_outage(&self) -> bool {
         let mut outages = self.nodes.iter().filter_map(|node| node.read_outage);
         outages.any(|outage| self.now <= outage.ends_at)
     }

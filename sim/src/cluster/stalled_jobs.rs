@@ -6,7 +6,8 @@
 //! Faults at random times almost never lead there, so a stall also cuts the node off for a while.
 
 use crate::checker::{Check, Property, ensure};
-use crate::cluster::Sim;
+use crate::cluster::fault_state::StalledJob;
+use crate::cluster::state::Cluster;
 use crate::faults::Command;
 use crate::sometimes::Point;
 use raft_kv_protocol::id::NodeId;
@@ -27,14 +28,7 @@ const COLD_READ_FACTOR: u32 = 10;
 /// So many consecutive rounds of the state hash verify every value in memory.
 const HASH_ROUNDS: u64 = 16;
 
-/// The job that is being held up. There is at most one at a time.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct StalledJob {
-    node: NodeId,
-    ends_at: Instant,
-}
-
-impl Sim {
+impl Cluster {
     /// Draws when a job ends that a node has just started.
     pub(super) fn draw_end_of_job(&mut self, index: usize, job: &Job) -> Instant {
         let storage = self.options.storage.as_ref().filter(|_| !self.is_recovering);

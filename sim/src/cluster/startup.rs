@@ -2,7 +2,7 @@
 //! and rebuilds its state from the snapshot and the log, and then restores its Raft.
 
 use crate::checker::{Check, CheckFailure, Property, check_foreign_leader, ensure};
-use crate::cluster::Sim;
+use crate::cluster::state::Cluster;
 use crate::disk::{Found, Recovered, lacks_a_file, with_bad_bytes};
 use crate::memory::Memory;
 use crate::network::Endpoint;
@@ -13,7 +13,9 @@ use crate::trace::TraceEvent;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_consensus::{Configuration, Durable, LogSize, Profile};
 use raft_kv_log::wal::{ReplayError, Snapshot};
+use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
 use raft_kv_protocol::id::{Index, NodeId, Revision};
+use raft_kv_protocol::time::Instant;
 use raft_kv_replica::startup::Decision;
 use raft_kv_replica::storage::StorageInput;
 use raft_kv_replica::{Config, Input, Replica};
@@ -40,9 +42,9 @@ struct Prepared {
     storage_inputs: Vec<StorageInput>,
 }
 
-impl Sim {
+impl Cluster {
     /// Starts a node from its disk. It becomes a new incarnation if the directory is corrupt.
-    pub(super) fn start(&mut self, index: usize) -> Check {
+    pub(crate) fn start(&mut self, index: usize) -> Check {
         if self.options.native_fast_paths {
             self.start_with(index, Replay::WhileLoading)
         } else {
@@ -296,6 +298,34 @@ impl Sim {
             node.loaded = Some(self.queue.at(self.now + latency, Event::Loaded(node.id)));
         } else if !node.load_hangs {
             node.load(self.now);
+        }
+    }
+
+    /// Chooses the build of a node that is starting, and tells all nodes, as its hellos would.
+    pub(super) fn report_builds(&mut self, index: usize) {
+        if self.options.storage.is_none() && !self.options.has_upgrade {
+            return;
+        }
+        let node = &mut self.nodes[index];
+        if self.checker.cluster_version() > 0 {
+            node.cluster_version_max = CLUSTER_VERSION_MAX;
+        }
+        self.checker.on_build(node.id, node.cluster_version_max);
+        let builds = Vec::from_iter(self.nodes.iter().map(|it| (it.id, it.cluster_version_max)));
+        for replica in self.nodes.iter_mut().filter_map(|node| node.replica.as_mut()) {
+            for (id, version) in &builds {
+                // An earlier time leaves the replica's clock as it is.
+                replica.step(Instant::default(), Input::SupportedVersion(*id, *version));
+            }
+        }
+    }
+
+    /// Starts the initial members, and the spares if those run from the beginning.
+    pub(crate) fn bootstrap(&mut self) {
+        let running = if self.options.spares_run { self.nodes.len() } else { self.members.len() };
+        for index in 0..running {
+            let check = self.start(index);
+            self.finish_event(check);
         }
     }
 }

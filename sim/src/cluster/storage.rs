@@ -1,23 +1,43 @@
-//! Reports the nodes' limits to each other, and causes a seed's [storage events](StorageEvent).
+//! Measures the nodes' disks, and reports the nodes' limits to each other.
 
 use crate::checker::{Check, Property, ensure};
-use crate::cluster::Sim;
+use crate::cluster::checkpoints::unwanted;
+use crate::cluster::state::Cluster;
 use crate::node::Node;
-use crate::options::{Resource, StorageEvent, StorageOptions};
-use crate::queue::Event;
+use crate::options::{Resource, StorageOptions};
 use crate::sometimes::Point;
 use crate::undo::Shortage;
+use crate::volumes::Volumes;
 use raft_kv_consensus::{Entry, Payload};
-use raft_kv_protocol::api::{Caller, Command, KeyRange, Op, Write};
+use raft_kv_log::wal::Snapshot;
+use raft_kv_protocol::api::{Command, Op, Write};
 use raft_kv_protocol::id::Index;
-use raft_kv_replica::storage::{DiskCapacity, StorageInput};
+use raft_kv_replica::storage::{DiskCapacity, DiskSpace, StorageInput};
 use raft_kv_replica::{Input, Stop};
-use std::time::Duration;
 
 /// What every disk can hold once the faults have ended.
 const LIFTED_BYTES: u64 = 1 << 40;
 
-impl Sim {
+impl Node {
+    /// Measures the node's file systems, if their space is counted.
+    pub(crate) fn measure_volumes(&mut self) -> Option<DiskSpace> {
+        let volumes = self.volumes.as_mut()?;
+        let own_files = self.replica.as_ref().map(|replica| replica.store().files());
+        let unwanted = self.replica.as_ref().map(unwanted).unwrap_or_default();
+        let released = self.checkpoints.undo_released.max(unwanted);
+        let store_bytes = self.disk.held_bytes(own_files.as_ref(), released);
+        Some(volumes.update(&self.disk, &self.checkpoints, store_bytes))
+    }
+
+    /// Whether the files of a checkpoint of `snapshot` fit, if the space is counted.
+    pub(super) fn fits_checkpoint(&mut self, snapshot: &Snapshot) -> Option<bool> {
+        self.measure_volumes();
+        self.disk.set_free_bytes(self.volumes.as_ref().map(Volumes::checkpoint_room));
+        self.volumes.as_mut().map(|volumes| volumes.try_checkpoint(snapshot))
+    }
+}
+
+impl Cluster {
     /// Tells a node its own limits, and the memory of the running nodes, as their hellos would.
     pub(super) fn report_limits(&mut self, index: usize) {
         let Some(storage) = &self.options.storage else { return };
@@ -52,7 +72,7 @@ impl Sim {
     }
 
     /// Measures a node's disk. The playground does not.
-    pub(super) fn measure_disk(&mut self, index: usize) -> Option<StorageInput> {
+    pub(crate) fn measure_disk(&mut self, index: usize) -> Option<StorageInput> {
         let node = &mut self.nodes[index];
         if let Some(space) = node.measure_volumes() {
             return Some(StorageInput::Space(space));
@@ -125,70 +145,6 @@ impl Sim {
         self.crash(index)?;
         self.start(index)
     }
-
-    /// Schedules the next storage event, if the seed has any.
-    pub(super) fn schedule_storage_event(&mut self) {
-        let Some(storage) = &self.options.storage else { return };
-        if !storage.events.is_empty() && self.options.faults.is_some() {
-            let shortest = Duration::from_millis(1);
-            let pause = self.storage_random.duration(shortest, storage.event_interval_max);
-            self.queue.at(self.now + pause, Event::Storage);
-        }
-    }
-
-    /// Lets one of the seed's events happen to a random node, unless the faults have ended.
-    pub(super) fn on_storage_event(&mut self) -> Check {
-        let Some(storage) = self.options.storage.as_ref().filter(|_| !self.is_recovering) else {
-            return Ok(());
-        };
-        let event = self.storage_random.pick(&storage.events);
-        let index = self.storage_random.below(self.nodes.len() as u64) as usize;
-        self.schedule_storage_event();
-        let node = &mut self.nodes[index];
-        let id = node.id;
-        if !node.is_up() {
-            return Ok(());
-        }
-        match event {
-            StorageEvent::Purge => self.call_directly(id, Caller::Node, Write::Purge.into()),
-            StorageEvent::PurgeKeys => {
-                let prefix = self.storage_random.pick(&["", "a", "a/", "b", "c", "k"]);
-                let write = Write::PurgeKeys(KeyRange::Prefix(prefix.into()));
-                self.call_directly(id, Caller::Node, write.into())
-            }
-            StorageEvent::Corruption => {
-                self.corrupt_value_file(index);
-                Ok(())
-            }
-            StorageEvent::ReadOutage => {
-                self.begin_random_outage(index);
-                Ok(())
-            }
-            StorageEvent::ColdWork => self.ask_for_cold_work(id),
-            StorageEvent::Backup => self.back_up_values(index),
-            StorageEvent::MemoryShortage => {
-                node.is_short_of_memory = !node.is_short_of_memory;
-                let room = if node.is_short_of_memory { 0 } else { u64::MAX };
-                self.coverage.sometimes.hit(Point::CacheEmptied);
-                self.deliver(id, Input::Storage(StorageInput::CacheRoom(room)))
-            }
-            StorageEvent::DiskShortage => {
-                let (eighths, shortage) = self.storage_random.pick(&[
-                    (0, Shortage::None),
-                    (0, Shortage::None),
-                    (1, Shortage::ForUndo),
-                    (4, Shortage::ForDeadValues),
-                    (4, Shortage::ForAnything),
-                ]);
-                node.disk_eighths_taken = Some(eighths);
-                node.undo.iter_mut().for_each(|(_, disk)| disk.shortage = shortage);
-                let capacity =
-                    self.options.storage.as_ref().map(|storage| disk_capacity(storage, node));
-                self.deliver(id, StorageInput::Capacity(capacity).into())?;
-                self.measure_disk(index).map_or(Ok(()), |space| self.deliver(id, space.into()))
-            }
-        }
-    }
 }
 
 /// Whether `node` has replaced a lost one on a machine with too little of this `resource`.
@@ -197,7 +153,7 @@ fn lacks(storage: &StorageOptions, node: &Node, resource: Resource) -> bool {
 }
 
 /// How much data the disk of `node` can hold while there are faults.
-fn disk_capacity(storage: &StorageOptions, node: &Node) -> DiskCapacity {
+pub(crate) fn disk_capacity(storage: &StorageOptions, node: &Node) -> DiskCapacity {
     let size = storage.disk_bytes / if lacks(storage, node, Resource::Disk) { 8 } else { 1 };
     // Disks that differ make the limit depend on the quorum.
     let initial = if storage.has_short_disks { node.id.0 % 2 } else { 0 };

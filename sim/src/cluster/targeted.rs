@@ -1,40 +1,25 @@
 //! Faults that are triggered by the cluster's state instead of by the clock. They lead to states
 //! that faults at random times almost never reach.
 
-use crate::cluster::Sim;
+use crate::cluster::fault_state::Targeted;
+use crate::cluster::state::Cluster;
 use crate::faults::{Command, MessageAction};
 use crate::network::{Endpoint, Flight, Packet};
 use crate::node::Node;
 use crate::options::TargetedFaults;
 use crate::queue::Event;
-use crate::random::{Purpose, Random};
 use raft_kv_consensus::{Body, Event as RaftEvent, Message};
-use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::time::Instant;
 use raft_kv_replica::{Envelope, PeerBody};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum number of replies that wait for an election. Beyond it, the oldest is released.
 const LATE_REPLIES_MAX: usize = 64;
 
-/// The state of the targeted faults.
-#[derive(Clone, Debug)]
-pub(super) struct Targeted {
-    random: Random,
-    /// The nodes whose log a snapshot is about to replace, and the term of its sender.
-    conflicting: BTreeMap<NodeId, Term>,
-}
-
-impl Targeted {
-    pub(super) fn new(seed: u64) -> Self {
-        Self { random: Random::new(seed, Purpose::Targeted), conflicting: BTreeMap::new() }
-    }
-}
-
-impl Sim {
+impl Cluster {
     /// The targeted faults that are enabled now.
-    pub(super) fn targeted_faults(&self) -> TargetedFaults {
+    pub(crate) fn targeted_faults(&self) -> TargetedFaults {
         let faults = self.options.faults.as_ref().filter(|_| !self.is_recovering);
         faults.map(|faults| faults.targeted).unwrap_or_default()
     }

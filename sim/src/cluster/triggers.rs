@@ -5,58 +5,24 @@
 //! thousands of writes do not crowd out one compaction.
 
 use crate::checker::Check;
-use crate::cluster::Sim;
-use crate::cluster::clients::Client;
+use crate::cluster::fault_state::Triggers;
+use crate::cluster::state::Cluster;
 use crate::faults::Command;
 use crate::options::Fault;
 use crate::queue::Event;
-use crate::random::{Purpose, Random};
 use crate::sometimes::Point;
 use crate::workload::follow_up;
 use raft_kv_consensus::Event as RaftEvent;
-use raft_kv_protocol::api::{Caller, WatchEvent};
+use raft_kv_protocol::api::WatchEvent;
 use raft_kv_protocol::client::lock::Place;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::request::Request;
-use raft_kv_protocol::time::{Instant, micros};
+use raft_kv_protocol::time::Instant;
 use raft_kv_replica::Effects;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A kind of trigger is named by the coverage point that its fault reaches.
-#[derive(Clone, Debug)]
-pub(super) struct Triggers {
-    random: Random,
-    /// How often each kind has occurred.
-    counts: BTreeMap<Point, u64>,
-    /// No acknowledgement causes a fault before this time, so that the cluster can elect a leader.
-    quiet_until: Instant,
-    /// The last acknowledgement that caused a fault, until the next election.
-    acknowledged: Option<(Point, NodeId)>,
-    /// The requests that depend on it.
-    follow_ups: Vec<(Caller, Request)>,
-}
-
-impl Triggers {
-    pub(super) fn new(seed: u64) -> Self {
-        Self {
-            random: Random::new(seed, Purpose::Triggers),
-            counts: BTreeMap::new(),
-            quiet_until: Instant(0),
-            acknowledged: None,
-            follow_ups: Vec::new(),
-        }
-    }
-
-    /// Counts an occurrence of `kind`. Returns `true` about once per `interval`.
-    fn fires(&mut self, kind: Point, now: Instant, interval: Duration) -> bool {
-        let count = self.counts.entry(kind).or_default();
-        *count += 1;
-        self.random.below(micros(interval).saturating_mul(*count)) < now.0
-    }
-}
-
-impl Sim {
+impl Cluster {
     /// May inject a fault for the output of a step, which the checker must not have seen yet.
     pub(super) fn trigger_on_effects(&mut self, node: NodeId, effects: &Effects) {
         effects.events.iter().for_each(|event| self.trigger_on_event(node, event));
@@ -89,7 +55,7 @@ impl Sim {
     }
 
     /// May inject a fault because a client has been told that it holds the lock.
-    pub(super) fn trigger_on_lock(&mut self, place: &Place) {
+    pub(crate) fn trigger_on_lock(&mut self, place: &Place) {
         if let Some(leader) = self.leader_id()
             && self.trigger_on_acknowledgement(Point::FaultAfterLock, leader)
         {
@@ -196,10 +162,7 @@ impl Sim {
 
     /// Sends some of the requests that depend on an acknowledgement. All of them together could
     /// hide a bug, as a renewal hides the loss of the one before it.
-    pub(super) fn follow_up(&mut self, kind: Point, node: NodeId) -> Check {
-        if self.is_recovering {
-            return Ok(());
-        }
+    pub(crate) fn send_follow_ups(&mut self, node: NodeId) -> Check {
         let index = self.index_of(node);
         let is_behind = self.nodes[index]
             .replica()
@@ -216,20 +179,6 @@ impl Sim {
                 self.call_directly(node, caller, request)?;
             }
         }
-        let mut others = (self.workload.operator() + 1..).zip(&mut self.clients.others);
-        match (kind, others.find(|(_, client)| matches!(client, Client::Watch(_)))) {
-            (Point::FaultAfterChange, _) => self.change_members(),
-            (
-                Point::FaultAfterWatchEvent
-                | Point::FaultAfterCompaction
-                | Point::FaultAfterLossOfAccess
-                | Point::FaultAfterAuthChange,
-                Some((number, Client::Watch(watcher))),
-            ) => {
-                watcher.next_node = Some(node);
-                self.poll_client(number)
-            }
-            _ => Ok(()),
-        }
+        Ok(())
     }
 }

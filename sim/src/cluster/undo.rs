@@ -1,7 +1,7 @@
 //! Checks how far back the undo history of each node reaches, and that a backfill completes it.
 
 use crate::checker::{Check, Property, ensure};
-use crate::cluster::Sim;
+use crate::cluster::state::Cluster;
 use crate::node::Node;
 use crate::sometimes::Point;
 use crate::undo::UndoDisk;
@@ -15,7 +15,7 @@ use raft_kv_store::journal::undo::{Removal, UndoSettings};
 /// The probability that the history is compared with the model after a node's step.
 const AUDIT_PPM: u32 = 4_000;
 
-impl Sim {
+impl Cluster {
     /// The undo settings of a starting node. The playground has no undo history.
     pub(super) fn open_undo(&mut self, index: usize, log_end: Index) -> Option<UndoSettings> {
         self.options.storage.as_ref()?;
@@ -151,7 +151,7 @@ impl Sim {
     }
 
     /// Checks that each member with room for it has all the undo history that another one has.
-    pub(super) fn check_backfilled(&self) -> Check {
+    pub(crate) fn check_backfilled(&self) -> Check {
         let members = || self.healthy_members().filter_map(|it| Some((it, it.replica()?)));
         let is_intact = |node: &Node| {
             node.undo.as_ref().is_some_and(|(_, undo)| undo.required().is_some())
@@ -174,7 +174,7 @@ impl Sim {
     }
 
     /// A number that falls while the members' backfills make progress.
-    pub(super) fn backfill_lag(&self) -> u64 {
+    pub(crate) fn backfill_lag(&self) -> u64 {
         let replicas = self.healthy_members().filter_map(Node::replica);
         replicas.map(|replica| replica.store().oldest().0.0).sum()
     }

@@ -2,8 +2,8 @@
 //! corruption.
 
 use crate::checker::Check;
-use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
+use crate::cluster::state::Cluster;
 use crate::disk::{BadBytes, MISSING, lacks_a_file, with_bad_bytes};
 use crate::sometimes::Point;
 use raft_kv_protocol::error::Error;
@@ -20,7 +20,7 @@ const BAD_BYTES_MAX: usize = 3;
 /// The probability that a bad byte is in a journal file.
 const JOURNAL_PPM: u32 = 250_000;
 
-impl Sim {
+impl Cluster {
     /// What a node's disk reads wrongly. It heals when the faults end, because the last copy of a
     /// value may have been hit.
     pub(super) fn bad_bytes_of(&self, index: usize) -> BadBytes {
@@ -49,7 +49,7 @@ impl Sim {
     }
 
     /// Flips a bit in one of the node's value files or journal files, or loses the whole file.
-    pub(super) fn corrupt_value_file(&mut self, index: usize) {
+    pub(crate) fn corrupt_value_file(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let Some(replica) = &node.replica else { return };
         let all = replica.store().files();
@@ -94,7 +94,7 @@ impl Sim {
 
     /// Reads all values from a clone of a node's state, as a backup does, and reports any
     /// corruption.
-    pub(super) fn back_up_values(&mut self, index: usize) -> Check {
+    pub(crate) fn back_up_values(&mut self, index: usize) -> Check {
         let id = Ticket(self.now.0);
         let Some(replica) = &mut self.nodes[index].replica else { return Ok(()) };
         // The values are read now, from the same state that the node's next effects will have.

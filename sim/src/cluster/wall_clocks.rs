@@ -4,7 +4,7 @@
 //! for a few seconds at a time.
 
 use crate::checker::{Check, Exemption, Property, ensure};
-use crate::cluster::Sim;
+use crate::cluster::state::Cluster;
 use crate::random::mix;
 use crate::sometimes::Point;
 use raft_kv_consensus::{Configuration, Event, Payload};
@@ -22,7 +22,7 @@ const PERIOD_US: u64 = 4_000_000;
 /// The true time at the start of a run.
 const ORIGIN_US: u64 = 2 * ERROR_US;
 
-impl Sim {
+impl Cluster {
     /// Tells a node what its wall clock shows, if the nodes have any.
     pub(super) fn report_wall_clock(&mut self, index: usize) {
         if !self.options.has_wall_clocks {

@@ -1,22 +1,24 @@
-//! Polls the clients, and carries their requests and the nodes' responses.
+//! Polls the clients, and carries out their actions.
 //!
 //! The single-key clients have the lowest numbers. The operator follows, and then each [`Client`].
 
-use crate::checker::{Check, CheckFailure, Property, Report};
-use crate::client::{Action, Api, Connections, Context};
-use crate::cluster::Sim;
+use crate::checker::{Check, Report};
+use crate::client::{Action, Api, Context};
+use crate::cluster::Cluster;
+use crate::linearizability::Call;
 use crate::memory::flow_of;
 use crate::network::{Endpoint, Packet};
 use crate::options::Options;
-use crate::queue::{Event, Key};
+use crate::phases::final_checks::check_history_so_far;
+use crate::phases::what_if::WhatIf;
+use crate::queue::Event;
 use crate::random::{Purpose, Random, mix};
 use crate::sometimes::Point;
-use crate::workload::Completed;
 use crate::workload::archiver::Archiver;
 use crate::workload::attempt::Attempt;
 use crate::workload::contender::Contender;
 use crate::workload::lister::Lister;
-use crate::workload::lock_client::LockClientId;
+use crate::workload::lock_client::{LockAction, LockClient, LockClientId};
 use crate::workload::observer::Observer;
 use crate::workload::renewer::Renewer;
 use crate::workload::scripted_watcher::ScriptedWatcher;
@@ -24,22 +26,29 @@ use crate::workload::store_client::{Role, StoreClient};
 use crate::workload::undoer::Undoer;
 use crate::workload::visitor::Visitor;
 use crate::workload::watch_client::WatchClient;
+use crate::workload::{Completed, Workload};
+use raft_kv_protocol::api::Condition;
+use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::{NodeId, Ticket};
-use raft_kv_protocol::request::{Consistency, Request, Response};
+use raft_kv_protocol::request::Response;
 use raft_kv_protocol::time::Instant;
 use raft_kv_replica::Input;
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
-pub(super) struct Clients {
-    pub(super) connections: Connections,
+pub(crate) struct Clients {
+    pub(crate) workload: Workload,
+    pub(crate) watcher: ScriptedWatcher,
+    pub(crate) lock_clients: [LockClient; 2],
     pub(super) others: Vec<Client>,
-    timers: BTreeMap<u64, Key>,
     /// Randomness for the single-key clients, and for all others.
     key_random: Random,
     random: Random,
+    /// Whether even the patient clients time out.
+    pub(super) all_time_out: bool,
+    /// Set in what-if mode.
+    pub(crate) what_if: Option<WhatIf>,
 }
 
 /// A random client whose operations are not part of the history.
@@ -74,7 +83,7 @@ impl Client {
 }
 
 impl Clients {
-    pub(super) fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &Options) -> Self {
         let store = options.store().copied().unwrap_or_default();
         let timeout = options.timing.election_timeout_max;
         let role = |client| match client {
@@ -94,58 +103,47 @@ impl Clients {
             .chain(has_renewer.then(|| Client::Renewer(Renewer::new(timeout).into())))
             .chain(store.has_undoer.then(|| Client::Undoer(Undoer::new(timeout).into())));
         Self {
-            connections: Connections::default(),
+            workload: Workload::new(options),
+            watcher: ScriptedWatcher::default(),
+            lock_clients: LockClientId::ALL.map(LockClient::new),
             others: others.collect(),
-            timers: BTreeMap::new(),
             key_random: Random::new(options.seed, Purpose::Workload),
             random: Random::new(options.seed, Purpose::StoreClients),
+            all_time_out: false,
+            what_if: None,
         }
     }
-}
 
-impl Sim {
-    pub(super) fn start_clients(&mut self) {
+    pub(crate) fn start(&self, cluster: &mut Cluster) {
         let operator = self.workload.operator();
-        let clients = 1..=operator + self.clients.others.len() as u64;
-        clients.filter(|client| *client != operator).for_each(|client| self.wake_client(client));
+        let clients = 1..=operator + self.others.len() as u64;
+        clients.filter(|client| *client != operator).for_each(|client| cluster.wake_client(client));
     }
 
-    pub(super) fn add_client(&mut self, client: Client) -> Check {
-        self.clients.others.push(client);
-        self.poll_client(self.workload.operator() + self.clients.others.len() as u64)
-    }
-
-    /// Polls a client after the current event.
-    pub(super) fn wake_client(&mut self, client: u64) {
-        self.set_client_timer(client, self.now);
-    }
-
-    fn set_client_timer(&mut self, client: u64, at: Instant) {
-        self.queue.cancel(self.clients.timers.remove(&client));
-        if at != Instant::MAX {
-            self.clients.timers.insert(client, self.queue.at(at, Event::Client(client)));
-        }
+    pub(super) fn add(&mut self, cluster: &mut Cluster, client: Client) -> Check {
+        self.others.push(client);
+        self.poll(cluster, self.workload.operator() + self.others.len() as u64)
     }
 
     /// Whether a client never times out. Only a timeout gets a client away from a sick node.
-    pub(super) fn is_patient(&self, client: u64) -> bool {
-        let ppm = self.options.workload.as_ref().map_or(0, |workload| workload.patient_ppm);
-        self.sick_phase.is_none() && mix(self.options.seed ^ mix(client)) % 1_000_000 < ppm.into()
+    fn is_patient(&self, cluster: &Cluster, client: u64) -> bool {
+        let ppm = cluster.options.workload.as_ref().map_or(0, |workload| workload.patient_ppm);
+        !self.all_time_out && mix(cluster.options.seed ^ mix(client)) % 1_000_000 < ppm.into()
     }
 
-    pub(super) fn poll_client(&mut self, client: u64) -> Check {
-        let (operator, is_patient) = (self.workload.operator(), self.is_patient(client));
-        let Clients { connections, others, key_random, random, .. } = &mut self.clients;
+    pub(crate) fn poll(&mut self, cluster: &mut Cluster, client: u64) -> Check {
+        let (operator, is_patient) = (self.workload.operator(), self.is_patient(cluster, client));
+        let Self { others, key_random, random, .. } = self;
         let mut cx = Context {
             client,
-            now: self.now,
-            is_stopped: self.is_recovering,
+            now: cluster.now,
+            is_stopped: cluster.is_recovering,
             is_patient,
-            options: &self.options,
-            nodes: &self.nodes,
+            options: &cluster.options,
+            nodes: &cluster.nodes,
             random: if client < operator { key_random } else { random },
-            sometimes: &mut self.coverage.sometimes,
-            connections,
+            sometimes: &mut cluster.coverage.sometimes,
+            connections: &mut cluster.client_connections,
             actions: Vec::new(),
             timer: Instant::MAX,
         };
@@ -170,53 +168,67 @@ impl Sim {
             }
         }
         let Context { actions, timer, .. } = cx;
-        self.set_client_timer(client, timer);
-        self.counters.operations = self.history().len() as u64;
+        cluster.set_client_timer(client, timer);
+        cluster.counters.operations = self.workload.history().len() as u64;
         if let Some(Completed { operation, newest, response }) = completed {
-            let check = self.checker.on_response(&self.history()[operation], newest);
-            self.tolerate(check)?;
-            self.check_completed(operation, &response)?;
+            let check = cluster.checker.on_response(&self.workload.history()[operation], newest);
+            cluster.tolerate(check)?;
+            self.check_completed(cluster, operation, &response)?;
         }
-        actions.into_iter().try_for_each(|action| self.perform(client, action))
+        actions.into_iter().try_for_each(|action| self.perform(cluster, client, action))
     }
 
-    fn perform(&mut self, client: u64, action: Action) -> Check {
+    /// Checks the history after `response` has completed the operation at `position`.
+    fn check_completed(
+        &mut self,
+        cluster: &mut Cluster,
+        position: usize,
+        response: &Response,
+    ) -> Check {
+        let linearizable = check_history_so_far(&cluster.options, &self.workload);
+        let Some(what_if) = &mut self.what_if else { return linearizable };
+        let operation = &self.workload.history()[position];
+        what_if.on_completed(cluster, operation, response, linearizable.is_ok());
+        Ok(())
+    }
+
+    fn perform(&mut self, cluster: &mut Cluster, client: u64, action: Action) -> Check {
         match action {
             Action::Report(report) => {
                 if let Report::Locked(_, place) = &report {
-                    self.trigger_on_lock(place);
+                    cluster.trigger_on_lock(place);
                 }
-                self.check_report(report)
+                cluster.check_report(report)
             }
-            Action::Check(check) => self.tolerate(check),
+            Action::Check(check) => cluster.tolerate(check),
             Action::Request(host, ..) | Action::Cancel(host, _) | Action::Watch(host, ..)
-                if host.find(&self.nodes).is_none() =>
+                if host.find(&cluster.nodes).is_none() =>
             {
                 Ok(())
             }
             Action::Request(host, ticket, request) => {
-                if let Api::Local(_) = self.clients.connections.routes[&ticket].api {
-                    return self.submit(host.node, ticket, request);
+                if let Api::Local(_) = cluster.client_connections.routes[&ticket].api {
+                    return cluster.submit(host.node, ticket, request);
                 }
                 if client == 0 {
-                    self.workload.attempt = Some(Attempt::new(host.node, ticket, &request));
+                    cluster.attempt = Some(Attempt::new(host.node, ticket, &request));
                 }
                 let packet = Packet::Request { ticket, request };
-                self.send(Endpoint::Client(client), Endpoint::Node(host.node), packet)
+                cluster.send(Endpoint::Client(client), Endpoint::Node(host.node), packet)
             }
             Action::Cancel(host, ticket) => {
-                let Some(route) = self.clients.connections.routes.get(&ticket) else {
+                let Some(route) = cluster.client_connections.routes.get(&ticket) else {
                     return Ok(());
                 };
-                self.coverage.sometimes.hit_if(route.api == Api::Etcd, Point::CallCanceled);
-                let longest = self.options.network.delay_max;
-                let at = self.now + self.clients.random.duration(Duration::ZERO, longest);
-                self.queue.at(at, Event::Release(host.node, ticket));
+                cluster.coverage.sometimes.hit_if(route.api == Api::Etcd, Point::CallCanceled);
+                let longest = cluster.options.network.delay_max;
+                let at = cluster.now + self.random.duration(Duration::ZERO, longest);
+                cluster.queue.at(at, Event::Release(host.node, ticket));
                 Ok(())
             }
             Action::Watch(host, stream, caller, request) => {
-                self.checker.on_watch_request(host.node, stream, &caller, &request);
-                self.deliver(
+                cluster.checker.on_watch_request(host.node, stream, &caller, &request);
+                cluster.deliver(
                     host.node,
                     Input::Watch { stream, flow: flow_of(client), caller, request },
                 )
@@ -224,53 +236,78 @@ impl Sim {
         }
     }
 
-    pub(super) fn check_report(&mut self, report: Report) -> Check {
-        if self.violation.is_some() {
-            return Ok(());
-        }
-        let check = self.checker.on_report(self.now, report, &mut self.coverage.sometimes);
-        self.tolerate(check)
+    /// Handles a response that has reached its client.
+    pub(crate) fn receive(
+        &mut self,
+        cluster: &mut Cluster,
+        ticket: Ticket,
+        response: Response,
+    ) -> Check {
+        let client = cluster.client_connections.on_response(ticket, response);
+        client.map_or(Ok(()), |client| self.poll(cluster, client))
     }
 
-    /// Hands a request that has reached `node` to its replica.
-    pub(super) fn submit(&mut self, node: NodeId, ticket: Ticket, request: Request) -> Check {
-        let route = &self.clients.connections.routes[&ticket];
-        let (client, caller) = (route.client, route.caller.clone());
-        if let Request::Read { consistency: Consistency::Linearizable, .. } = request {
-            self.checker.on_read_request(ticket);
+    /// Wakes a client whose request or response is lost, if it has no timeout to do that.
+    pub(crate) fn on_reset(&self, cluster: &mut Cluster, client: u64) {
+        if self.is_patient(cluster, client) {
+            cluster.wake_client(client);
         }
-        self.checker.on_request(node, ticket, &caller, &request);
-        let input = match route.api {
-            Api::Native | Api::Plain => {
-                Input::Client { ticket, flow: flow_of(client), caller, request }
-            }
-            Api::Etcd | Api::Local(_) => {
-                self.checker.on_call(ticket);
-                Input::Call { ticket, flow: flow_of(client), caller, request }
-            }
-        };
-        self.deliver(node, input)
     }
 
-    /// Sends a response of `node` to its client.
-    pub(super) fn respond(&mut self, node: NodeId, ticket: Ticket, response: Response) -> Check {
-        let Some(route) = self.clients.connections.routes.remove(&ticket) else {
-            let facts = format!("node {node} answers request {ticket} again, with {response:?}");
-            return Err(CheckFailure { property: Property::ExactlyOnce, facts });
-        };
-        if !matches!(route.api, Api::Local(_)) {
-            let packet = Packet::Response { ticket, response };
-            return self.send(Endpoint::Node(node), Endpoint::Client(route.client), packet);
-        }
-        if let Some(client) = self.clients.connections.on_response(ticket, response) {
-            self.wake_client(client);
+    /// Makes a watcher continue at `node`, if the run has one.
+    pub(crate) fn move_watcher(&mut self, cluster: &mut Cluster, node: NodeId) -> Check {
+        for (number, client) in (self.workload.operator() + 1..).zip(&mut self.others) {
+            if let Client::Watch(watcher) = client {
+                watcher.next_node = Some(node);
+                return self.poll(cluster, number);
+            }
         }
         Ok(())
     }
 
-    /// Handles a response that has reached its client.
-    pub(super) fn receive(&mut self, ticket: Ticket, response: Response) -> Check {
-        let client = self.clients.connections.on_response(ticket, response);
-        client.map_or(Ok(()), |client| self.poll_client(client))
+    /// Has the scripted watcher watch `key` at `node`.
+    pub(crate) fn watch(&mut self, cluster: &mut Cluster, key: Bytes, node: NodeId) -> Check {
+        self.watcher.command = Some((key, node));
+        self.poll(cluster, ScriptedWatcher::NUMBER)
+    }
+
+    /// Has a lock client take `action`.
+    pub(crate) fn lock(
+        &mut self,
+        cluster: &mut Cluster,
+        client: LockClientId,
+        action: LockAction,
+    ) -> Check {
+        // A run with a fault plan ends only when all leases have expired.
+        if cluster.options.faults.is_some() {
+            return Ok(());
+        }
+        self.lock_clients[client as usize].on_action(action);
+        self.poll(cluster, client.number())
+    }
+
+    /// Makes the scripted client stop waiting for its attempt.
+    pub(crate) fn retry(&mut self, cluster: &mut Cluster) {
+        if self.workload.abandon_attempt() {
+            cluster.wake_client(0);
+        }
+    }
+
+    /// Queues a write and a read of every key for the scripted client.
+    pub(crate) fn script_final_operations(&mut self, cluster: &mut Cluster) {
+        for key in self.workload.keys().collect::<Vec<_>>() {
+            let value = Bytes::from("after all");
+            self.script(cluster, key.clone(), Call::Set { value, condition: Condition::Any });
+            self.script(cluster, key, Call::Get);
+        }
+    }
+
+    /// Queues an operation for the scripted client.
+    pub(crate) fn script(&mut self, cluster: &mut Cluster, key: Bytes, call: Call) {
+        let idle = self.workload.is_idle();
+        self.workload.script(key, call);
+        if idle {
+            cluster.wake_client(0);
+        }
     }
 }

@@ -2,7 +2,7 @@
 //! which are cold. The other clients' values are too short to be charged as large ones.
 
 use crate::checker::Check;
-use crate::cluster::Sim;
+use crate::cluster::Cluster;
 use crate::random::Random;
 use crate::sometimes::Point;
 use raft_kv_protocol::api::{
@@ -21,16 +21,14 @@ const KEYS: u64 = 4;
 /// How many requests it sends at once.
 const BURST: usize = 4;
 
-impl Sim {
-    /// Sends a few of the tenant's requests to `node`.
-    pub(super) fn ask_for_cold_work(&mut self, node: NodeId) -> Check {
-        self.coverage.sometimes.hit(Point::ColdWorkRequested);
-        for _ in 0..BURST {
-            let request = random_request(&mut self.storage_random);
-            self.call_directly(node, Caller::Node, request)?;
-        }
-        Ok(())
+/// Sends a few of the tenant's requests to `node`.
+pub(crate) fn ask_for_cold_work(cluster: &mut Cluster, node: NodeId) -> Check {
+    cluster.coverage.sometimes.hit(Point::ColdWorkRequested);
+    for _ in 0..BURST {
+        let request = random_request(&mut cluster.storage_random);
+        cluster.call_directly(node, Caller::Node, request)?;
     }
+    Ok(())
 }
 
 /// Stores a large value.

@@ -3,9 +3,9 @@
 
 use crate::checker::Check;
 use crate::client::{Api, Route};
-use crate::cluster::{Sim, address};
+use crate::cluster::{Cluster, address};
 use crate::faults::Command;
-use crate::network::{Endpoint, Packet};
+use crate::network::{Endpoint, Flight, Packet};
 use crate::queue::Event;
 use crate::random::{Purpose, Random};
 use raft_kv_consensus::{Change, Goal, Member};
@@ -16,42 +16,40 @@ use std::time::Duration;
 
 /// The operator's state, and the results of its requests.
 #[derive(Clone, Debug)]
-pub(super) struct Operator {
+pub(crate) struct Operator {
+    /// The operator's number among the clients.
+    pub(crate) client: u64,
     pub(super) random: Random,
     pub(super) changes: u64,
     pub(super) transfers: u64,
-    /// Campaigns started because a leader transferred its leadership.
-    pub(super) transfer_campaigns: u64,
     /// Why the last request was rejected, if it was.
-    pub(super) last_rejection: Option<ConfChangeError>,
+    pub(crate) last_rejection: Option<ConfChangeError>,
 }
 
 impl Operator {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, client: u64) -> Self {
         let random = Random::new(seed, Purpose::Operator);
-        Self { random, changes: 0, transfers: 0, transfer_campaigns: 0, last_rejection: None }
+        Self { client, random, changes: 0, transfers: 0, last_rejection: None }
     }
-}
 
-impl Sim {
-    /// Schedules the next call of [`Sim::change_members`], if the run has those.
-    pub(super) fn schedule_change(&mut self) {
-        if let Some(longest) = self.targeted_faults().change_interval {
-            let pause = self.operator.random.duration(Duration::from_millis(1), longest);
-            self.queue.at(self.now + pause, Event::ChangeMembers);
+    /// Schedules the next call of [`Operator::change_members`], if the run has those.
+    pub(crate) fn schedule_change(&mut self, cluster: &mut Cluster) {
+        if let Some(longest) = cluster.targeted_faults().change_interval {
+            let pause = self.random.duration(Duration::from_millis(1), longest);
+            cluster.queue.at(cluster.now + pause, Event::ChangeMembers);
         }
     }
 
     /// Requests a change that suits the leader's configuration. A fault plan cannot know that, so
     /// most of its changes are refused.
-    pub(super) fn change_members(&mut self) -> Check {
-        let Some(leader) = self.leader().map(|it| it.raft()) else { return Ok(()) };
+    pub(crate) fn change_members(&mut self, cluster: &mut Cluster) -> Check {
+        let Some(leader) = cluster.leader().map(|it| it.raft()) else { return Ok(()) };
         let (id, configuration) = (leader.id(), leader.configuration());
         let voters = Vec::from_iter(configuration.voters.iter().copied());
         let learners = Vec::from_iter(configuration.learners.keys().copied());
-        let mut spares = Vec::from_iter(self.nodes.iter().map(|node| node.id));
+        let mut spares = Vec::from_iter(cluster.nodes.iter().map(|node| node.id));
         spares.retain(|node| !configuration.members.contains_key(node));
-        let random = &mut self.operator.random;
+        let random = &mut self.random;
         let [voter, learner, spare] =
             [&voters, &learners, &spares].map(|it| (!it.is_empty()).then(|| random.pick(it)));
         let voter = voter.filter(|_| random.chance(800_000)).unwrap_or(id);
@@ -65,17 +63,18 @@ impl Sim {
             (0..11, Some(node), _) => Command::Promote(node),
             _ => Command::Remove(voter),
         };
-        self.execute(command)
+        cluster.begin_command(&command);
+        self.send_request(cluster, command)
     }
 
     /// Sends the command's request to the leader. Does nothing if there is no leader, or if the
     /// node to add is not part of the simulation.
-    pub(super) fn send_operator_request(&mut self, command: Command) -> Check {
-        let Some(index) = (0..self.nodes.len()).find(|index| self.is_leader(*index)) else {
+    pub(crate) fn send_request(&mut self, cluster: &mut Cluster, command: Command) -> Check {
+        let Some(index) = (0..cluster.nodes.len()).find(|index| cluster.is_leader(*index)) else {
             return Ok(());
         };
         let member = |id: NodeId| {
-            let node = self.nodes.iter().find(|node| node.id == id);
+            let node = cluster.nodes.iter().find(|node| node.id == id);
             node.map(|node| Member { id, address: address(id), incarnation: node.incarnation() })
         };
         let change = |change| Request::Change { change, dry_run: false };
@@ -92,44 +91,46 @@ impl Sim {
             _ => None,
         };
         let Some(request) = request else { return Ok(()) };
-        let operator = self.workload.operator();
-        let ticket = self.operator_ticket();
-        let to = Endpoint::Node(self.nodes[index].id);
-        self.send(Endpoint::Client(operator), to, Packet::Request { ticket, request })
+        let ticket = self.ticket(cluster);
+        let to = Endpoint::Node(cluster.nodes[index].id);
+        cluster.send(Endpoint::Client(self.client), to, Packet::Request { ticket, request })
     }
 
-    pub(super) fn operator_ticket(&mut self) -> Ticket {
-        let (client, caller) = (self.workload.operator(), self.options.trusted_caller());
-        let etcd_ppm = self.options.workload.as_ref().map_or(0, |workload| workload.etcd_ppm);
-        let api = if self.operator.random.chance(etcd_ppm) { Api::Etcd } else { Api::Plain };
-        self.clients.connections.add_route(Route { client, caller, api })
+    pub(crate) fn ticket(&mut self, cluster: &mut Cluster) -> Ticket {
+        let (client, caller) = (self.client, cluster.options.trusted_caller());
+        let etcd_ppm = cluster.options.workload.as_ref().map_or(0, |workload| workload.etcd_ppm);
+        let api = if self.random.chance(etcd_ppm) { Api::Etcd } else { Api::Plain };
+        cluster.client_connections.add_route(Route { client, caller, api })
     }
 
-    pub(super) fn handle_operator_response(&mut self, response: &Response) {
+    /// Returns whether `flight` is an operator request that is no longer safe, or that arrives
+    /// after the fault phase.
+    pub(crate) fn withdraws(&self, cluster: &Cluster, flight: &Flight) -> bool {
+        flight.from == Endpoint::Client(self.client)
+            && !allows_operator_request(cluster, &flight.packet)
+    }
+
+    pub(crate) fn handle_response(&mut self, cluster: &mut Cluster, response: &Response) {
         match response {
-            Ok(Reply::Changed(_)) => self.operator.changes += 1,
-            Ok(Reply::Transferred { .. }) => self.operator.transfers += 1,
-            Err(Error::Refused { reason }) => self.coverage.on_change_rejected(reason),
+            Ok(Reply::Changed(_)) => self.changes += 1,
+            Ok(Reply::Transferred { .. }) => self.transfers += 1,
+            Err(Error::Refused { reason }) => cluster.coverage.on_change_rejected(reason),
             _ => {}
         }
-        self.operator.last_rejection = match response {
+        self.last_rejection = match response {
             Err(Error::Refused { reason }) => Some(*reason),
             _ => None,
         };
     }
+}
 
-    pub(super) fn is_operator(&self, endpoint: Endpoint) -> bool {
-        endpoint == Endpoint::Client(self.workload.operator())
-    }
-
-    /// Returns whether an operator request may be delivered: only during the fault phase, and only
-    /// if the cluster can survive the change.
-    pub(super) fn allows_operator_request(&self, packet: &Packet) -> bool {
-        match packet {
-            Packet::Request { request: Request::Change { change, .. }, .. } => {
-                !self.is_recovering && self.atlas().may_change(change)
-            }
-            _ => !self.is_recovering,
+/// Returns whether an operator request may be delivered: only during the fault phase, and only
+/// if the cluster can survive the change.
+fn allows_operator_request(cluster: &Cluster, packet: &Packet) -> bool {
+    match packet {
+        Packet::Request { request: Request::Change { change, .. }, .. } => {
+            !cluster.is_recovering && cluster.atlas().may_change(change)
         }
+        _ => !cluster.is_recovering,
     }
 }

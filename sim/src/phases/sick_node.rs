@@ -7,12 +7,15 @@
 
 use crate::checker::{Check, CheckFailure, Exemption, Property, ensure};
 use crate::client::Api;
-use crate::cluster::Sim;
-use crate::cluster::clients::Client;
-use crate::cluster::cold_tenant::{compare_large_value, get_large_value, put_large_value};
+use crate::cluster::Cluster;
 use crate::faults::{Command, DELAY_MAX};
 use crate::node::Node;
 use crate::options::Sickness;
+use crate::phases::clients::{Client, Clients};
+use crate::phases::cold_tenant::{
+    ask_for_cold_work, compare_large_value, get_large_value, put_large_value,
+};
+use crate::phases::operator::Operator;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::workload::visitor::Visitor;
@@ -35,7 +38,7 @@ const NOTICE_TIMEOUTS: u32 = 12;
 const SHARED_OUTAGE_LAG_LIMITS: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SickPhase {
+pub(crate) struct SickPhase {
     node: NodeId,
     sickness: Sickness,
     check_at: Instant,
@@ -54,217 +57,237 @@ enum Step {
     Served(Instant, Index),
 }
 
-impl Sim {
-    /// Starts the phase in a converged cluster, or skips it if the run cannot have one.
-    pub(super) fn begin_sick_phase(&mut self) -> Check {
-        let sickness = self.options.faults.as_ref().and_then(|faults| faults.sickness);
-        let sickness = sickness.filter(|_| self.tolerates_partial_failure());
-        let leader = self.leader().map(|it| (it.raft().id(), it.store().revision()));
-        let node = sickness.and_then(|_| self.pick_dispensable_member());
+impl SickPhase {
+    /// Starts the phase in a converged cluster, unless the run cannot have one.
+    pub(crate) fn begin(
+        cluster: &mut Cluster,
+        clients: &mut Clients,
+        operator: &mut Operator,
+    ) -> Result<Option<Self>, CheckFailure> {
+        let sickness = cluster.options.faults.as_ref().and_then(|faults| faults.sickness);
+        let sickness = sickness.filter(|_| cluster.tolerates_partial_failure());
+        let leader = cluster.leader().map(|it| (it.raft().id(), it.store().revision()));
+        let node = sickness.and_then(|_| pick_dispensable_member(cluster));
         let (Some(sickness), Some((leader, revision)), Some(node)) = (sickness, leader, node)
         else {
-            return self.begin_link_phase();
+            return Ok(None);
         };
         // A partly connected node would be a second sick one.
-        self.for_each_node(|sim, index| sim.nodes[index].abandoned, Self::crash)?;
-        self.queue.at(self.now, Event::LivenessCheck);
-        let mut phase = SickPhase { node, sickness, check_at: self.now, step: Step::Visiting };
+        cluster.for_each_node(|cluster, index| cluster.nodes[index].abandoned, Cluster::crash)?;
+        cluster.queue.at(cluster.now, Event::LivenessCheck);
+        clients.all_time_out = true;
+        let mut phase = Self { node, sickness, check_at: cluster.now, step: Step::Visiting };
         if matches!(sickness, Sickness::HungReads | Sickness::SharedOutage) {
-            phase.step = Step::Cooling(self.now, revision);
-            self.sick_phase = Some(phase);
-            return self.call_directly(leader, Caller::Node, put_large_value());
+            phase.step = Step::Cooling(cluster.now, revision);
+            cluster.call_directly(leader, Caller::Node, put_large_value())?;
+        } else {
+            phase.begin_visits(cluster, clients, operator)?;
         }
-        self.sick_phase = Some(phase);
-        self.begin_visits(phase)
+        Ok(Some(phase))
     }
 
     /// Starts the clients, and makes the node sick.
-    fn begin_visits(&mut self, SickPhase { node, sickness, .. }: SickPhase) -> Check {
-        let Some(leader) = self.leader() else { return Ok(()) };
-        let start = (self.now, leader.store().revision());
+    fn begin_visits(
+        &self,
+        cluster: &mut Cluster,
+        clients: &mut Clients,
+        operator: &mut Operator,
+    ) -> Check {
+        let Self { node, sickness, .. } = *self;
+        let Some(leader) = cluster.leader() else { return Ok(()) };
+        let start = (cluster.now, leader.store().revision());
         let leader = leader.raft().id();
-        self.coverage.sometimes.hit_if(node == leader, Point::SickLeader);
-        let timeout = self.options.timing.election_timeout_max * 3;
+        cluster.coverage.sometimes.hit_if(node == leader, Point::SickLeader);
+        let timeout = cluster.options.timing.election_timeout_max * 3;
         for api in [Api::Native, Api::Etcd] {
-            self.add_client(Client::Visitor(Visitor::new(api, node, start, timeout).into()))?;
+            clients
+                .add(cluster, Client::Visitor(Visitor::new(api, node, start, timeout).into()))?;
         }
-        self.make_sick(node, leader, sickness)
-    }
-
-    /// Has the members flush and evict their values. Returns whether all have done so with the one
-    /// that follows `revision`.
-    fn cool_down(&mut self, revision: Revision) -> Result<bool, CheckFailure> {
-        let is_cold = |node: &Node| {
-            let store = node.replica().map(Replica::store);
-            store.is_some_and(|store| {
-                store.revision() > revision && store.values().cached_bytes() == 0
-            })
-        };
-        let warm = self.healthy_members().filter(|node| !is_cold(node));
-        let warm = Vec::from_iter(warm.map(|node| node.id));
-        for node in &warm {
-            self.deliver(*node, Input::Snapshot)?;
-            self.deliver(*node, StorageInput::CacheRoom(0).into())?;
-        }
-        Ok(warm.is_empty() && self.has_converged())
-    }
-
-    /// Lets the reads of all nodes hang, and asks the leader for one. Returns when that ends.
-    fn begin_shared_outage(&mut self) -> Result<Instant, CheckFailure> {
-        let ends_at = self.now + self.options.timing.lag_limit() * SHARED_OUTAGE_LAG_LIMITS;
-        let leader = self.leader_id().expect("the cluster has converged");
-        (0..self.nodes.len()).for_each(|index| self.begin_outage(index, ends_at, false));
-        // A read needs only the leader's disk, so the others seem to be healthy.
-        let request = self.storage_random.pick(&[compare_large_value(), get_large_value()]);
-        self.call_directly(leader, Caller::Node, request)?;
-        Ok(ends_at)
-    }
-
-    fn pick_dispensable_member(&mut self) -> Option<NodeId> {
-        let configuration = self.leader()?.raft().configuration();
-        let is_healthy = |node| !self.nodes[self.index_of(node)].abandoned;
-        let is_dispensable = |sick: &NodeId| {
-            is_healthy(*sick) && configuration.has_quorum(|it| it != *sick && is_healthy(it))
-        };
-        let mut members: Vec<_> =
-            configuration.members.keys().copied().filter(is_dispensable).collect();
-        // Few clusters end with a learner, so it is chosen more often.
-        members.extend(
-            Vec::from_iter(configuration.learners.keys().copied().filter(is_dispensable)).repeat(8),
-        );
-        (!members.is_empty()).then(|| self.random.pick(&members))
-    }
-
-    fn make_sick(&mut self, node: NodeId, leader: NodeId, sickness: Sickness) -> Check {
-        let index = self.index_of(node);
-        match sickness {
-            Sickness::FullDisk => self.execute(Command::FullDisk { node, is_full: true }),
-            Sickness::HungDisk => self.execute(Command::SlowDisk { node, sync: Some(DELAY_MAX) }),
-            Sickness::CutFromLeader if node != leader => {
-                self.execute(Command::CutLinks([(leader, node)].into()))
-            }
-            Sickness::CutOff | Sickness::CutFromLeader => {
-                self.execute(Command::Split([node].into()))
-            }
-            Sickness::Paused => self.execute(Command::Pause(node)),
-            Sickness::Removed => {
-                let is_voter =
-                    self.leader().is_some_and(|it| it.raft().configuration().is_voter(node));
-                self.coverage.sometimes.hit_if(!is_voter, Point::SickLearnerRemoved);
-                let request = Request::Change { change: Change::Remove(node), dry_run: false };
-                let ticket = self.operator_ticket();
-                self.submit(leader, ticket, request)
-            }
-            Sickness::SlowLoad => {
-                self.crash(index)?;
-                self.nodes[index].load_hangs = true;
-                self.start(index)
-            }
-            Sickness::HungReads => {
-                self.coverage.sometimes.hit_if(node == leader, Point::LeaderReadsHung);
-                let has_errors = self.storage_random.chance(500_000);
-                self.begin_outage(index, Instant::MAX, has_errors);
-                self.call_directly(leader, Caller::Node, compare_large_value())
-            }
-            Sickness::HungCheckpoints => {
-                self.nodes[index].checkpoints_hang = true;
-                // These can fill its memory for dirty values.
-                (0..4).try_for_each(|_| self.ask_for_cold_work(leader))
-            }
-            Sickness::SharedOutage => Ok(()),
-        }
+        make_sick(cluster, operator, node, leader, sickness)
     }
 
     /// Takes the next step of the phase, if it is due.
-    pub(super) fn check_sick_phase(&mut self, mut phase: SickPhase) -> Check {
-        if self.now < phase.check_at {
+    pub(crate) fn check(
+        &mut self,
+        cluster: &mut Cluster,
+        clients: &mut Clients,
+        operator: &mut Operator,
+    ) -> Check {
+        if cluster.now < self.check_at {
             return Ok(());
         }
-        let timeout = self.options.timing.election_timeout_max;
-        match phase.step {
-            Step::Cooling(since, revision) if !self.cool_down(revision)? => {
+        let timeout = cluster.options.timing.election_timeout_max;
+        match self.step {
+            Step::Cooling(since, revision) if !cool_down(cluster, revision)? => {
                 // The put may have met a limit, or an election.
-                if self.now - since > timeout * ROUND_TIMEOUTS {
-                    self.pass();
+                if cluster.now - since > timeout * ROUND_TIMEOUTS {
+                    cluster.pass();
                 }
             }
-            Step::Cooling(..) if phase.sickness == Sickness::SharedOutage => {
-                let transfers = self.operator.transfer_campaigns;
-                phase.step = Step::SharedOutage(self.begin_shared_outage()?, transfers);
+            Step::Cooling(..) if self.sickness == Sickness::SharedOutage => {
+                let transfers = cluster.transfer_campaigns;
+                self.step = Step::SharedOutage(begin_shared_outage(cluster)?, transfers);
             }
-            Step::SharedOutage(ends_at, transfers) if self.now < ends_at => {
-                self.coverage.sometimes.hit(Point::AllReadsHung);
-                ensure(self.operator.transfer_campaigns == transfers, Property::Stability, || {
+            Step::SharedOutage(ends_at, transfers) if cluster.now < ends_at => {
+                cluster.coverage.sometimes.hit(Point::AllReadsHung);
+                ensure(cluster.transfer_campaigns == transfers, Property::Stability, || {
                     format!(
                         "the leadership is transferred, although all disks are equally slow;{}",
-                        self.describe_nodes()
+                        cluster.describe_nodes()
                     )
                 })?;
             }
             Step::Cooling(..) | Step::SharedOutage(..) => {
-                phase.step = Step::Visiting;
-                self.begin_visits(phase)?;
+                self.step = Step::Visiting;
+                self.begin_visits(cluster, clients, operator)?;
             }
-            Step::Visiting | Step::Served(..) => self.check_visits(&mut phase)?,
+            Step::Visiting | Step::Served(..) => self.check_visits(cluster, clients)?,
         }
-        phase.check_at = self.now + timeout / 2;
-        self.queue.at(phase.check_at, Event::LivenessCheck);
-        self.sick_phase = Some(phase);
+        self.check_at = cluster.now + timeout / 2;
+        cluster.queue.at(self.check_at, Event::LivenessCheck);
         Ok(())
     }
 
     /// Checks the bounds, and ends the run once the clients and the sick node have done their part.
-    fn check_visits(&mut self, phase: &mut SickPhase) -> Check {
-        let SickPhase { node, sickness, .. } = *phase;
-        let timeout = self.options.timing.election_timeout_max;
-        let pending = self.clients.others.iter().filter_map(|client| match client {
+    fn check_visits(&mut self, cluster: &mut Cluster, clients: &Clients) -> Check {
+        let Self { node, sickness, .. } = *self;
+        let timeout = cluster.options.timing.election_timeout_max;
+        let pending = clients.others.iter().filter_map(|client| match client {
             Client::Visitor(visitor) => visitor.pending(),
             _ => None,
         });
         if let Some((api, stage, since)) = pending.min_by_key(|(.., since)| *since) {
             return ensure(
-                self.now - since <= timeout * ROUND_TIMEOUTS,
+                cluster.now - since <= timeout * ROUND_TIMEOUTS,
                 Property::Availability,
                 || {
                     format!(
                         "a client is not served although only node {node} is sick: {sickness:?}; \
                      the {api:?} client waits for its {stage:?}, in a round that began at \
                          {since} s;{}",
-                        self.describe_nodes()
+                        cluster.describe_nodes()
                     )
                 },
             );
         }
-        let (since, committed) = match phase.step {
+        let (since, committed) = match self.step {
             Step::Served(since, committed) => (since, committed),
-            _ => (self.now, self.checker.committed()),
+            _ => (cluster.now, cluster.checker.committed()),
         };
-        phase.step = Step::Served(since, committed);
-        if !self.keeps_clients_without(*phase, committed) {
-            self.coverage.sometimes.hit(Point::ServedBesideSickNode);
-            self.pass();
+        self.step = Step::Served(since, committed);
+        if !self.keeps_clients_without(cluster, committed) {
+            cluster.coverage.sometimes.hit(Point::ServedBesideSickNode);
+            cluster.pass();
             return Ok(());
         }
-        ensure(self.now - since <= timeout * NOTICE_TIMEOUTS, Property::Availability, || {
+        ensure(cluster.now - since <= timeout * NOTICE_TIMEOUTS, Property::Availability, || {
             format!(
                 "node {node} keeps its clients although it cannot apply entry {committed}: \
                  {sickness:?};{}",
-                self.describe_nodes()
+                cluster.describe_nodes()
             )
         })
     }
 
     /// Whether the sick node lacks entry `index`, and does less about it than it can.
-    fn keeps_clients_without(&self, phase: SickPhase, index: Index) -> bool {
-        let node = &self.nodes[self.index_of(phase.node)];
+    fn keeps_clients_without(&self, cluster: &Cluster, index: Index) -> bool {
+        let node = &cluster.nodes[cluster.index_of(self.node)];
         let Some(replica) = node.replica().filter(|_| !node.is_paused()) else { return false };
         let mut voters = replica.raft().configuration().all_voters();
-        let is_alone = voters.all(|voter| voter == node.id || self.is_cut(node.id, voter));
+        let is_alone = voters.all(|voter| voter == node.id || cluster.is_cut(node.id, voter));
         replica.applied_index() < index
             && match replica.availability() {
                 Availability::Serving => true,
                 Availability::Isolated => !Exemption::NoVoterInReach.applies_if(is_alone),
                 Availability::Unavailable => replica.status().store.watches > 0,
             }
+    }
+}
+
+/// Has the members flush and evict their values. Returns whether all have done so with the one
+/// that follows `revision`.
+fn cool_down(cluster: &mut Cluster, revision: Revision) -> Result<bool, CheckFailure> {
+    let is_cold = |node: &Node| {
+        let store = node.replica().map(Replica::store);
+        store.is_some_and(|store| store.revision() > revision && store.values().cached_bytes() == 0)
+    };
+    let warm = cluster.healthy_members().filter(|node| !is_cold(node));
+    let warm = Vec::from_iter(warm.map(|node| node.id));
+    for node in &warm {
+        cluster.deliver(*node, Input::Snapshot)?;
+        cluster.deliver(*node, StorageInput::CacheRoom(0).into())?;
+    }
+    Ok(warm.is_empty() && cluster.has_converged())
+}
+
+/// Lets the reads of all nodes hang, and asks the leader for one. Returns when that ends.
+fn begin_shared_outage(cluster: &mut Cluster) -> Result<Instant, CheckFailure> {
+    let ends_at = cluster.now + cluster.options.timing.lag_limit() * SHARED_OUTAGE_LAG_LIMITS;
+    let leader = cluster.leader_id().expect("the cluster has converged");
+    (0..cluster.nodes.len()).for_each(|index| cluster.begin_outage(index, ends_at, false));
+    // A read needs only the leader's disk, so the others seem to be healthy.
+    let request = cluster.storage_random.pick(&[compare_large_value(), get_large_value()]);
+    cluster.call_directly(leader, Caller::Node, request)?;
+    Ok(ends_at)
+}
+
+fn pick_dispensable_member(cluster: &mut Cluster) -> Option<NodeId> {
+    let configuration = cluster.leader()?.raft().configuration();
+    let is_healthy = |node| !cluster.nodes[cluster.index_of(node)].abandoned;
+    let is_dispensable = |sick: &NodeId| {
+        is_healthy(*sick) && configuration.has_quorum(|it| it != *sick && is_healthy(it))
+    };
+    let mut members: Vec<_> =
+        configuration.members.keys().copied().filter(is_dispensable).collect();
+    // Few clusters end with a learner, so it is chosen more often.
+    members.extend(
+        Vec::from_iter(configuration.learners.keys().copied().filter(is_dispensable)).repeat(8),
+    );
+    (!members.is_empty()).then(|| cluster.random.pick(&members))
+}
+
+fn make_sick(
+    cluster: &mut Cluster,
+    operator: &mut Operator,
+    node: NodeId,
+    leader: NodeId,
+    sickness: Sickness,
+) -> Check {
+    let index = cluster.index_of(node);
+    match sickness {
+        Sickness::FullDisk => cluster.execute(Command::FullDisk { node, is_full: true }),
+        Sickness::HungDisk => cluster.execute(Command::SlowDisk { node, sync: Some(DELAY_MAX) }),
+        Sickness::CutFromLeader if node != leader => {
+            cluster.execute(Command::CutLinks([(leader, node)].into()))
+        }
+        Sickness::CutOff | Sickness::CutFromLeader => {
+            cluster.execute(Command::Split([node].into()))
+        }
+        Sickness::Paused => cluster.execute(Command::Pause(node)),
+        Sickness::Removed => {
+            let is_voter =
+                cluster.leader().is_some_and(|it| it.raft().configuration().is_voter(node));
+            cluster.coverage.sometimes.hit_if(!is_voter, Point::SickLearnerRemoved);
+            let request = Request::Change { change: Change::Remove(node), dry_run: false };
+            let ticket = operator.ticket(cluster);
+            cluster.submit(leader, ticket, request)
+        }
+        Sickness::SlowLoad => {
+            cluster.crash(index)?;
+            cluster.nodes[index].load_hangs = true;
+            cluster.start(index)
+        }
+        Sickness::HungReads => {
+            cluster.coverage.sometimes.hit_if(node == leader, Point::LeaderReadsHung);
+            let has_errors = cluster.storage_random.chance(500_000);
+            cluster.begin_outage(index, Instant::MAX, has_errors);
+            cluster.call_directly(leader, Caller::Node, compare_large_value())
+        }
+        Sickness::HungCheckpoints => {
+            cluster.nodes[index].checkpoints_hang = true;
+            // These can fill its memory for dirty values.
+            (0..4).try_for_each(|_| ask_for_cold_work(cluster, leader))
+        }
+        Sickness::SharedOutage => Ok(()),
     }
 }

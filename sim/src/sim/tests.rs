@@ -1,5 +1,8 @@
 //! Tests of the interactive commands.
 
+mod history;
+mod scripted_clients;
+
 use crate::faults::{MessageAction, RATE_PPM_MAX};
 use crate::trace::TraceEvent;
 use crate::{Command, Endpoint, Flight, Options, Packet, Property, Sim};
@@ -329,7 +332,7 @@ fn leader_without_a_quorum_is_a_violation_only_if_check_quorum_is_promised() {
         let mut sim = Sim::new(options);
         run_until(&mut sim, |sim| leader(sim).is_some());
         // The running nodes keep the configuration that they started with.
-        sim.options.extensions = promised;
+        sim.cluster.options.extensions = promised;
         sim.command(Command::DeafenLeader);
         sim.run_until(sim.now() + Duration::from_secs(30));
         assert_eq!(sim.violation().map(|violation| violation.property), expected);

@@ -21,13 +21,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The client's tickets and session IDs, which no other client uses.
-const NUMBERS: Range<u64> = 5 << 40..6 << 40;
+pub(crate) const NUMBERS: Range<u64> = 5 << 40..6 << 40;
 
 #[derive(Clone, Debug)]
 pub(crate) struct FuzzClient {
     options: FuzzOptions,
     pub(crate) random: Random,
-    last_ticket: Ticket,
+    pub(crate) last_ticket: Ticket,
     /// The last request, which the client may repeat at another node.
     last: Option<(Caller, Request)>,
     lease: Option<LeaseId>,
