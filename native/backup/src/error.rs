@@ -1,7 +1,7 @@
 //! The errors of backup files and archives.
 
-use raft_kv_client::ClientError;
 #[cfg(feature = "archive")]
+use raft_kv_client::ClientError;
 use raft_kv_store::values::CorruptFile;
 use std::fmt;
 
