@@ -74,7 +74,7 @@ fn check_that_the_build_is_shared() -> Result {
         Ok(files.collect())
     };
     let shared = libraries(cargo(["test", "--workspace", "--no-run", "--quiet"]))?;
-    for mut build in [run::build_binaries(), library("raft-kv-core"), library("raft-kv-sim")] {
+    for mut build in [run::build_binaries(), library("raft-kv-replica"), library("raft-kv-sim")] {
         let line = run::command_line(&build);
         build.arg("--quiet");
         if let Some(file) = libraries(build)?.iter().find(|file| !shared.contains(file)) {

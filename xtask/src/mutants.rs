@@ -1,5 +1,6 @@
 //! `cargo xtask mutants`: mutation testing of the core with cargo-mutants.
 
+use crate::checks::CORE_PACKAGES;
 use crate::run::{self, Result, cargo, file_error};
 use crate::tools;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +21,7 @@ than 85 % of all mutants are caught. Installs cargo-mutants into target/tools. T
 logs are in target/mutants/mutants.out.
 
   cargo xtask mutants                   everything: many hours on two cores
-  cargo xtask mutants core/log/src/wal      one module with its submodules
-  cargo xtask mutants core/log/src/wal.rs   one file
+  cargo xtask mutants core/log/src/wal  one module with its submodules, or one file
   cargo xtask mutants --sample 50 7     50 mutants, drawn at random with seed 7
   cargo xtask mutants --again           only earlier survivors and new mutants
   cargo xtask mutants --slice           the quorum arithmetic: two minutes
@@ -72,7 +72,7 @@ const PASSES: [Pass; 4] = [
     },
     Pass {
         profile: "mutants",
-        packages: &["raft-kv-consensus", "raft-kv-core"],
+        packages: &CORE_PACKAGES,
         targets: &["--lib"],
         features: "",
         timeout_s: 300,

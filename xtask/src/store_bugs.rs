@@ -75,7 +75,7 @@ fn build(patches: &Files) -> Result<PathBuf> {
     let manifest = files.entry("Cargo.toml".into()).or_default();
     let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
     let (members, _) = members.ok_or("Cargo.toml has no list of members")?;
-    *manifest = manifest.replacen(members, r#""consensus", "core", "sim""#, 1);
+    *manifest = manifest.replacen(members, r#""sim""#, 1);
     // The copy leaves out most users of the workspace's dependencies and fields.
     *manifest = manifest.replacen("[workspace.lints.cargo]\n", UNUSED_IN_WORKSPACE, 1);
     read(Path::new("Cargo.lock"), &mut files)?;

@@ -1,4 +1,4 @@
-//! Text for the types of `raft-kv-core` and `raft-kv-sim`.
+//! Text for the types of the core and `raft-kv-sim`.
 //!
 //! Most of their `Display` output suits the page. This module replaces only the notation that a
 //! newcomer would not know, such as `3@t2`, `1->2`, microseconds and rates per million.
