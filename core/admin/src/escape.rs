@@ -89,7 +89,7 @@ pub fn editable_text(bytes: &[u8]) -> Option<&str> {
 }
 
 /// The start of the UTF-8 character at `index`, or the length if `index` is beyond it.
-pub fn char_start(bytes: &[u8], index: usize) -> usize {
+pub(crate) fn char_start(bytes: &[u8], index: usize) -> usize {
     let index = index.min(bytes.len());
     let is_start = |index: &usize| bytes.get(*index).is_none_or(|byte| byte & 0xc0 != 0x80);
     (index.saturating_sub(3)..=index).rfind(is_start).unwrap_or(index)

@@ -9,4 +9,5 @@ pub const SECRETS: [&[u8]; 2] =
     [include_bytes!("samples/secret-hunter2.bin"), include_bytes!("samples/secret-swordfish.bin")];
 
 /// The second version of that Secret, as the server encodes it in JSON.
-pub const SECRET_JSON: &[u8] = include_bytes!("samples/secret.json");
+#[cfg(test)]
+pub(crate) const SECRET_JSON: &[u8] = include_bytes!("samples/secret.json");

@@ -95,7 +95,11 @@ impl<S: Storage> Driver<S> {
     }
 
     /// Runs the jobs that `can_run`.
-    pub fn run_jobs(&mut self, can_run: impl Fn(&Job) -> bool, mut report: impl FnMut(Input)) {
+    pub(crate) fn run_jobs(
+        &mut self,
+        can_run: impl Fn(&Job) -> bool,
+        mut report: impl FnMut(Input),
+    ) {
         for _ in 0..self.jobs.len() {
             match self.jobs.pop_front() {
                 Some(job) if can_run(&job) => report(Input::JobDone(job.run())),

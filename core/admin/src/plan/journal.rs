@@ -51,7 +51,7 @@ impl Journal {
     }
 
     /// Whether a writer of the plan has made `revision`.
-    pub fn has_made(&self, revision: Revision) -> bool {
+    pub(crate) fn has_made(&self, revision: Revision) -> bool {
         contains(&self.revisions, revision)
     }
 

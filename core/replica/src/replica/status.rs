@@ -238,7 +238,7 @@ impl Replica {
 
     /// How often the capacity has forced out history that the retention promises to keep. If it did
     /// so in the last 10 minutes, also how far back the history then reached.
-    pub fn early_evictions(&self) -> (u64, Option<Duration>) {
+    pub(crate) fn early_evictions(&self) -> (u64, Option<Duration>) {
         self.garbage.early_evictions(&self.state)
     }
 }

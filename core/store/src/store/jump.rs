@@ -44,7 +44,7 @@ fn first_revision(revision: Revision, now: UnixTime) -> Revision {
 impl Store {
     /// Makes a [restored](Store::restored) store jump with its first command. `from` is the
     /// [written revision](Store::written_revision) of the backup.
-    pub fn await_first_revision(&mut self, from: Revision) {
+    pub(crate) fn await_first_revision(&mut self, from: Revision) {
         self.jump = Some(Jump { from, to: None });
         self.settings.cluster_version = self.settings.cluster_version.max(CLUSTER_VERSION);
     }

@@ -81,7 +81,7 @@ impl DataDir {
     }
 
     /// An unused path for a backup or a snapshot that is being sent. No snapshot is of term 0.
-    pub fn new_spool(&self) -> PathBuf {
+    pub(crate) fn new_spool(&self) -> PathBuf {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         self.snapshot(EntryId::new(0, NEXT.fetch_add(1, Ordering::Relaxed)))
             .with_added_extension("tmp")
@@ -176,14 +176,14 @@ impl DataDir {
 
     /// Records in the identity file that the first segment exists, so that recovery can tell a lost
     /// log from an empty one.
-    pub fn record_log_created(&self) -> io::Result<()> {
+    pub(crate) fn record_log_created(&self) -> io::Result<()> {
         let text = descriptors::retry(|| fs::read_to_string(self.path.join(IDENTITY)))?;
         let identity = Identity::decode(&text).map_err(|_| io::ErrorKind::InvalidData)?;
         self.write_identity(&Identity { segment: 1, ..identity }, &mut Vec::new())
     }
 
     /// Lists the quarantined files.
-    pub fn quarantined_files(&self) -> io::Result<Vec<PathBuf>> {
+    pub(crate) fn quarantined_files(&self) -> io::Result<Vec<PathBuf>> {
         let files = own_files(&self.path)?.filter(|(name, _)| *name == Name::Quarantined);
         Ok(files.map(|(_, file)| file).collect())
     }
