@@ -82,10 +82,6 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   cargo xtask verify chaos browser
 ";
 
-/// The packages of a node that do no I/O.
-pub(crate) const CORE_PACKAGES: [&str; 5] =
-    ["raft-kv-consensus", "raft-kv-protocol", "raft-kv-store", "raft-kv-log", "raft-kv-replica"];
-
 const QUICK: &[Step] = &[
     Step { name: "unit", run: unit_tests },
     Step { name: "scripts", run: golden_tests },
@@ -149,7 +145,7 @@ pub(crate) fn verify(arguments: &[&str]) -> Result {
 }
 
 fn unit_tests() -> Result {
-    let packages = CORE_PACKAGES.map(|name| format!("--package={name}"));
+    let packages = run::CORE_PACKAGES.map(|name| format!("--package={name}"));
     run::run(cargo(["test", "--lib"]).args(packages).args(["--", "--quiet"]))
 }
 

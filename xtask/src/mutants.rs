@@ -1,6 +1,5 @@
 //! `cargo xtask mutants`: mutation testing of the core with cargo-mutants.
 
-use crate::checks::CORE_PACKAGES;
 use crate::run::{self, Result, cargo, file_error};
 use crate::tools;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,7 +71,7 @@ const PASSES: [Pass; 4] = [
     },
     Pass {
         profile: "mutants",
-        packages: &CORE_PACKAGES,
+        packages: &run::CORE_PACKAGES,
         targets: &["--lib"],
         features: "",
         timeout_s: 300,

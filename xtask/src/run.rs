@@ -7,6 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, thread};
 
+/// The packages of a node that do no I/O.
+pub(crate) const CORE_PACKAGES: [&str; 5] =
+    ["raft-kv-consensus", "raft-kv-protocol", "raft-kv-store", "raft-kv-log", "raft-kv-replica"];
+
 /// Errors are messages for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
 

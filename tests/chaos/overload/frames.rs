@@ -31,7 +31,11 @@ pub(super) fn paths() -> Vec<Path> {
     while let Some(path) = open.pop() {
         match build(&path, &mut values).1 {
             [] => complete.push(path),
-            variants => open.extend(variants.iter().map(|it| [&path[..], &[*it]].concat())),
+            // `Frame::Peer` only holds a place in the numbering, and has no value.
+            variants => {
+                let variants = variants.iter().filter(|name| **name != "peer");
+                open.extend(variants.map(|it| [&path[..], &[*it]].concat()));
+            }
         }
     }
     complete
