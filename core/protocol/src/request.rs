@@ -223,7 +223,7 @@ pub struct Status {
     /// The [first cluster](crate::api::Lineage::first_cluster) of its lineage.
     #[serde(default)]
     pub first_cluster: Incarnation,
-    /// [`Store::wall_time_lead`], in whole seconds.
+    /// `Store::wall_time_lead`, in whole seconds.
     #[serde(default)]
     pub wall_time_lead_seconds: u64,
     /// How writes have waited at this node.

@@ -16,14 +16,12 @@
 //! disk and a clock.
 //!
 //! ```
-//! use raft_kv_replica::Config;
-//! use raft_kv_protocol::id::{Incarnation, NodeId, Ticket};
 //! use raft_kv_consensus::{Durable, Member};
-//! use raft_kv_replica::{Input, Replica};
+//! use raft_kv_protocol::api::{Caller, Condition, Write};
+//! use raft_kv_protocol::id::{Incarnation, NodeId, Ticket};
 //! use raft_kv_protocol::request::Request;
-//! use raft_kv_protocol::api::Caller;
-//! use raft_kv_protocol::api::{Condition, Write};
 //! use raft_kv_protocol::time::Instant;
+//! use raft_kv_replica::{Config, Input, Replica};
 //!
 //! let members = vec![Member::new(NodeId(1), "localhost:8001")];
 //! let config = Config::new(NodeId(1), Incarnation(1), members, 42);
@@ -49,7 +47,7 @@
 //!
 //! # The driver contract
 //!
-//! A node is a [`Replica`](replica::Replica). A *driver* (the real node or the simulator) supplies
+//! A node is a [`Replica`]. A *driver* (the real node or the simulator) supplies
 //! its I/O and its time through these calls:
 //!
 //! ```text
@@ -71,22 +69,24 @@
 //!    background.
 //! 4. Deliver messages that have already arrived before `Input::Wake`. A process resuming from a
 //!    pause must not campaign while the leader's heartbeat is waiting in its socket.
-//! 5. Read the log before [`restore`](replica::Replica::restore). Read the snapshot, at startup or
+//! 5. Read the log before [`restore`](Replica::restore). Read the snapshot, at startup or
 //!    when the `load` effect names one, while the node participates in Raft. Until
 //!    `Input::SnapshotLoaded`, it serves only status requests and its own leadership transfer.
-//! 6. Verify who sends each client request, and pass that as its [`Caller`](api::Caller).
-//!    A client must never be able to choose it.
+//! 6. Verify who sends each client request, and pass that as its
+//!    [`Caller`](raft_kv_protocol::api::Caller). A client must never be able to choose it.
 //! 7. Deliver the `watch` responses of each stream in order, and acknowledge them. Run the `jobs`
-//!    on any thread. Give each request its [`Flow`](fair::Flow), and reserve its memory first.
+//!    on any thread. Give each request its [`Flow`](raft_kv_store::fair::Flow), and reserve its
+//!    memory first.
 //! 8. Act on `stop`, `availability` and `needs_token_key`, and then step `Input::Idle`.
 //! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
-//! 10. For an [undo history](store::journal::undo), step `StorageInput::Undo` before anything else.
-//! 11. Run the [`fetches`](replica::Fetch) off the main loop. They read old entries and snapshots
+//! 10. For an [undo history](raft_kv_store::journal::undo), step `StorageInput::Undo` before
+//!     anything else.
+//! 11. Run the [`fetches`](Fetch) off the main loop. They read old entries and snapshots
 //!     for followers and archivers. Keep old segments of the log as `upkeep` asks, and report
 //!     where the log starts.
-//! 12. Execute the [`storage`](replica::storage::StorageTask) tasks, and
-//!     [report](replica::storage::StorageInput) each checkpoint and the space on the disk.
-//! 13. Step `Input::Recalled` at startup, and store each [`Effects::recall`](replica::Effects).
+//! 12. Execute the [`storage`](storage::StorageTask) tasks, and
+//!     [report](storage::StorageInput) each checkpoint and the space on the disk.
+//! 13. Step `Input::Recalled` at startup, and store each [`Effects::recall`](Effects).
 //!     Without that, a node cannot tell that a majority has lost committed entries.
 //!
 //! The other methods of a replica only report its state, for status pages, metrics and checks.

@@ -65,7 +65,7 @@ pub(crate) fn retry<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T>
     }
 }
 
-/// Resolves when [`retry`] is waiting for a descriptor.
+/// Resolves when `retry` is waiting for a descriptor.
 pub async fn shortage() {
     SHORTAGE.notified().await;
 }

@@ -24,7 +24,7 @@ pub struct NodeError {
     /// The kind of failure.
     pub kind: NodeErrorKind,
     /// One line of the form `what happened; what to do`. It names an option by its flag in
-    /// `raft-kv`. `Display` adds the field of [`NodeOptions`](crate::NodeOptions), if that has
+    /// `raft-kv`. `Display` adds the field of `NodeOptions`, if that has
     /// another name.
     pub message: String,
 }

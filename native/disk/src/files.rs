@@ -2,7 +2,7 @@
 //!
 //! [`datadir`] locks and opens the directory, `durable` has the file operations, [`layout`] the
 //! place of the files, and `name` their names. [`data`] has the files that a checkpoint lists, and
-//! [`undo`] the marker of the undo history. [`reads`] repeats the reads that fail. [`node_history`]
+//! [`undo`] the marker of the undo history. `reads` repeats the reads that fail. [`node_history`]
 //! keeps the node's events and samples. `lock` keeps other hosts out.
 
 pub mod data;

@@ -13,30 +13,31 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
-/// A kind of marker. Its value is the position of its name in [`NAMES`].
+/// A kind of marker. Its value is the position of its name in `NAMES`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marker {
-    /// `raft-kv init` has [permitted](super::permission) a bootstrap.
+    /// `raft-kv init` has [permitted](crate::startup::permission) a bootstrap.
     Bootstrap,
-    /// `raft-kv confirm` asks for a [confirmation](super::confirmation).
+    /// `raft-kv confirm` asks for a [confirmation](crate::startup::confirmation).
     Confirm,
     /// The URL of a waiting node's archive, for `raft-kv init` to see.
     Archive,
     /// The incarnation of the cluster whose data the directory has; see [`super::quarantine`].
     ClusterIncarnation,
-    /// The node has [stopped](super::halt), because its state differed from the majority's.
+    /// The node has [stopped](crate::startup::halt), because its state differed from the
+    /// majority's.
     Diverged,
     /// The last start had `--force-new-cluster`.
     Forced,
     /// The member's name and cluster token; see [`super::labels`].
     Labels,
-    /// The node has [stopped](super::halt) with committed writes that the majority lacks.
+    /// The node has [stopped](crate::startup::halt) with committed writes that the majority lacks.
     LostWrites,
     /// Where the directory was at the last start; see [`super::confirmation`].
     Place,
-    /// See [`Recollection`](crate::view::Recollection).
+    /// See `Recollection`.
     Recollection,
-    /// The node has [stopped](super::halt), because its cluster was replaced.
+    /// The node has [stopped](crate::startup::halt), because its cluster was replaced.
     Replaced,
     /// The node began with a restored state.
     Restored,
@@ -44,9 +45,10 @@ pub enum Marker {
     Restoring,
     /// See [`super::succession`].
     Succession,
-    /// Release 0.4 has [stopped](super::halt) the node for an older cluster at its addresses.
+    /// Release 0.4 has [stopped](crate::startup::halt) the node for an older cluster at its
+    /// addresses.
     Superseded,
-    /// The node is [unconfirmed](super::confirmation).
+    /// The node is [unconfirmed](crate::startup::confirmation).
     Unconfirmed,
     /// The replacement whose fence `raft-kv unfence` has taken back.
     Unfenced,

@@ -26,7 +26,7 @@ pub const CLUSTER_VERSION_MAX: u32 = 5;
 /// and [`Target::AbsentSince`](crate::api::Target::AbsentSince).
 pub const UNDO_VERSION: u32 = 5;
 
-/// Identifies a write within a client session, for deduplication. See [`raft_kv_store::session`].
+/// Identifies a write within a client session, for deduplication. See `raft_kv_store::session`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// The session's random ID.

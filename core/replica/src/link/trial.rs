@@ -7,7 +7,7 @@
 //!
 //! 1. The leader measures how many bytes its links move in one period, which is a second.
 //! 2. It asks the followers to send each other [several](Margin::NETWORK) times as much padding in
-//! one period.
+//!    one period.
 //! 3. A follower that reaches a quorum without the leader in time has won, and the leader yields to
 //!    it ([`Hint::Outpaced`](raft_kv_consensus::Hint::Outpaced)).
 //!

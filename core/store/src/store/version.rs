@@ -174,7 +174,7 @@ impl Version<'_> {
     }
 }
 
-/// A version outside the store, as in a snapshot. It has the same encoding as a [`Version`].
+/// A version outside the store, as in a snapshot. It has the same encoding as a `Version`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OwnedVersion {
     pub(crate) key: Key,

@@ -69,6 +69,7 @@ pub struct Watchers {
 
 impl Watchers {
     /// The number of watches.
+    #[expect(clippy::len_without_is_empty, reason = "only a status report asks")]
     pub fn len(&self) -> usize {
         self.count
     }

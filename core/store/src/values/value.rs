@@ -21,6 +21,7 @@ pub struct Handle {
 
 impl Handle {
     /// The length of the value in bytes.
+    #[expect(clippy::len_without_is_empty, reason = "only a large value has a handle")]
     pub fn len(self) -> usize {
         self.length as usize
     }

@@ -510,7 +510,7 @@ impl<'a> Follower<'a> {
     async fn put_segment(&self, segment: &Segment) -> Result<(String, u64), Interruption> {
         let kind = Kind::Segment { after: segment.after(), end: segment.end };
         let (name, bytes) =
-            self.archive.seal(self.timeline.stem(kind), encode_segment(&segment)).await;
+            self.archive.seal(self.timeline.stem(kind), encode_segment(segment)).await;
         let length = bytes.len() as u64;
         self.put(&name, bytes.into()).await?;
         Ok((name, length))

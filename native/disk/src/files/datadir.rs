@@ -8,7 +8,7 @@
 //! | `segment-<number>.wal` | a log segment |
 //! | `retired-<number>.wal` | a segment that is kept only for followers and archivers that lag |
 //! | `snapshot-<term>-<index>.snap` | a snapshot |
-//! | `values-<number>.val` | large values, see [`values`](super::values) |
+//! | `values-<number>.val` | large values, see [`values`](super::data) |
 //! | `journal-<number>.jnl` | keys, their history and leases, see there too |
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `corrupt-<name>` | a file of an earlier incarnation, kept until this one is a voter |
@@ -19,7 +19,7 @@
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
 //!
 //! The locks are on the directories themselves, so that a rejected start leaves no lock file. Other
-//! hosts do not see those, so an existing file is [locked](super::lock) too.
+//! hosts do not see those, so an existing file is locked too.
 
 use crate::descriptors;
 use crate::error::NodeError;

@@ -4,7 +4,7 @@
 //! to move and copy the data.
 //!
 //! A program that finds none of its own files would start as a healthy, empty store, which tells
-//! every client that all its keys have been deleted. A node therefore [refuses](check) a directory
+//! every client that all its keys have been deleted. A node therefore refuses a directory
 //! that has data in any other place. To stop etcd from making the same mistake, `member` has a file
 //! named `snap`: etcd needs a directory of that name, and fails.
 

@@ -17,7 +17,7 @@ pub enum CloneHolder {
     Checkpoint,
     /// The [transfer](crate::replica::Fetch::Spool) of the snapshot that ends with this entry.
     Transfer(EntryId),
-    /// The [backup](crate::replica::Replica::clone_for_backup) with this ID.
+    /// The [backup](crate::Input::Backup) with this ID.
     Backup(Ticket),
 }
 

@@ -6,7 +6,7 @@
 //!
 //! A node has every change after its *oldest* revision. Whatever would leave a hole raises that
 //! revision instead, so it says exactly how far back the node reaches. Only a
-//! [backfill](super::backfill) lowers it again.
+//! backfill lowers it again.
 //!
 //! The age of a change is measured in [cluster time](ClusterTime), which comes from monotonic
 //! clocks. No wall clock can therefore make a change expire.
