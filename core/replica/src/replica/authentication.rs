@@ -23,18 +23,18 @@ pub struct LoginSetup {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Authentication {
     setup: Option<LoginSetup>,
-    /// Whether its key is unused.
-    is_fresh: bool,
+    /// How many requests have been given a key from it.
+    uses: u64,
 }
 
 impl Authentication {
     pub(super) fn set(&mut self, setup: LoginSetup) {
         self.setup = Some(setup);
-        self.is_fresh = true;
+        self.uses = 0;
     }
 
     pub(super) fn needs_key(&self) -> bool {
-        !self.is_fresh
+        self.setup.is_none() || self.uses > 0
     }
 
     /// Gives `request` the node's key, if it turns authentication on.
@@ -55,8 +55,33 @@ impl Authentication {
                           certificates; run raft-cli user passwd root first";
             return Err(Error::Invalid { reason: reason.to_owned() });
         }
-        *token_key = setup.token_key.clone();
-        self.is_fresh = false;
+        // Several such requests can arrive before the driver renews the key, and a token must not
+        // outlive the one that has enabled it.
+        let mut key = setup.token_key.expose().to_vec();
+        key.iter_mut().zip(self.uses.to_le_bytes()).for_each(|(byte, count)| *byte ^= count);
+        *token_key = Secret::new(key);
+        self.uses += 1;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::tests::elected;
+
+    #[test]
+    fn requests_of_one_batch_get_different_keys() {
+        let (replica, mut authentication) = (elected(Vec::new()), Authentication::default());
+        let token_key = Secret::new("random bytes");
+        authentication.set(LoginSetup { token_key, allows_root_without_password: true });
+        assert!(!authentication.needs_key());
+        let [first, second] = [(); 2].map(|()| {
+            let mut request =
+                Write::Auth(AuthChange::Enable { token_key: Secret::default() }).into();
+            authentication.prepare(&replica.state, &mut request).unwrap();
+            request
+        });
+        assert!(first != second && authentication.needs_key());
     }
 }
