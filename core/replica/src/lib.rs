@@ -77,7 +77,8 @@
 //! 7. Deliver the `watch` responses of each stream in order, and acknowledge them. Run the `jobs`
 //!    on any thread. Give each request its [`Flow`](raft_kv_store::fair::Flow), and reserve its
 //!    memory first.
-//! 8. Act on `stop`, `availability` and `needs_token_key`, and then step `Input::Idle`.
+//! 8. Act on `stop`, `availability` and `needs_token_key`, and hand out the `backups`. Step
+//!    `Input::Idle` after all effects, or else the deadline can stay due.
 //! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
 //! 10. For an [undo history](raft_kv_store::journal::undo), step `StorageInput::Undo` before
 //!     anything else.
@@ -86,8 +87,8 @@
 //!     where the log starts.
 //! 12. Execute the [`storage`](storage::StorageTask) tasks, and
 //!     [report](storage::StorageInput) each checkpoint and the space on the disk.
-//! 13. Step `Input::Recalled` at startup, and store each [`Effects::recall`](Effects).
-//!     Without that, a node cannot tell that a majority has lost committed entries.
+//! 13. Step `Input::Skipped` and `Input::Recalled` at startup, and store each [`Effects::recall`].
+//!     Without the latter, a node cannot tell that a majority has lost committed entries.
 //!
 //! The other methods of a replica only report its state, for status pages, metrics and checks.
 //!

@@ -238,7 +238,8 @@ impl Driver {
                 self.writer.write(write);
             }
             let effects = self.replica.effects_within(self.clock.now(), &mut self.clients);
-            if let Some(reason) = effects.stop {
+            let stop = effects.stop;
+            if let Some(reason @ (Stop::Outdated { .. } | Stop::TooSmall { .. })) = stop {
                 self.stop(reason);
             }
             if self.fatal.check().is_err() {
@@ -252,6 +253,7 @@ impl Driver {
                 self.quota_log.update_disk(self.replica.full_disk(), settings);
                 self.values.log(status.values, self.replica.last_corruption());
             }
+            stop.into_iter().for_each(|reason| self.stop(reason));
             self.replica.step(self.clock.now(), Input::Idle);
             self.publish_memory();
             let deadline =

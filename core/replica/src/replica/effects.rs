@@ -15,8 +15,8 @@ use raft_kv_protocol::request::Response;
 use raft_kv_store::Store;
 use raft_kv_store::values::CorruptFile;
 
-/// Work for the driver. The fields can be handled independently of each other; see the [driver
-/// contract](crate).
+/// Work for the driver. The fields can be handled in any order, unless their descriptions say
+/// otherwise; see the [driver contract](crate).
 #[derive(Clone, Debug, Default, PartialEq)]
 #[must_use]
 pub struct Effects {
