@@ -1,4 +1,5 @@
-//! What an operator's programs, `raft-cli` and the page, have in common. It does no I/O.
+//! What an operator's programs, `raft-cli` and the page, have in common. Its only I/O is to
+//! look up the machine's time zone.
 //!
 //! [`plan`] decides which keys an undo puts back, and [`health`] judges a cluster and words the
 //! advice. [`routes`] says how to reach each member. The other modules show keys, values and
