@@ -24,10 +24,10 @@ impl Margin {
     pub const STORAGE: Self = Self(4);
 
     /// Whether a node that has taken `own` is slow beside a voter that has taken `theirs`. It need
-    /// not wait for more than the margin's multiple of `patience` beyond that, because a voter that
+    /// not wait for more than the margin's multiple of `timeout` beyond that, because a voter that
     /// was away for a minute must not have to wait for several more.
-    pub fn is_exceeded(self, own: Duration, theirs: Duration, patience: Duration) -> bool {
-        let most = theirs.saturating_add(patience.saturating_mul(self.0));
+    pub fn is_exceeded(self, own: Duration, theirs: Duration, timeout: Duration) -> bool {
+        let most = theirs.saturating_add(timeout.saturating_mul(self.0));
         own >= theirs.saturating_mul(self.0).min(most)
     }
 
@@ -43,10 +43,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_is_slow_from_the_margin_on_or_once_its_patience_is_over() {
-        let is_slow = |own, theirs, patience| {
-            let [own, theirs, patience] = [own, theirs, patience].map(Duration::from_secs);
-            Margin(4).is_exceeded(own, theirs, patience)
+    fn node_is_slow_from_the_margin_on_or_after_a_few_timeouts() {
+        let is_slow = |own, theirs, timeout| {
+            let [own, theirs, timeout] = [own, theirs, timeout].map(Duration::from_secs);
+            Margin(4).is_exceeded(own, theirs, timeout)
         };
         assert_eq!([39, 40].map(|own| is_slow(own, 10, u64::MAX)), [false, true]);
         assert_eq!([63, 64].map(|own| is_slow(own, 60, 1)), [false, true]);

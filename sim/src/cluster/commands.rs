@@ -21,7 +21,7 @@ impl Cluster {
         self.apply(command)
     }
 
-    /// Records a command, whoever executes it, and sometimes adds a false report of a crash.
+    /// Records a command from any source, and sometimes adds a false report of a crash.
     pub(crate) fn begin_command(&mut self, command: &Command) {
         self.trace.record(self.now, None, TraceEvent::Command(command.clone()));
         self.counters.faults += u64::from(command.is_fault());

@@ -19,7 +19,7 @@ impl Cluster {
         }
     }
 
-    /// Checks that the search does not stand still, and starts the absent member again once that
+    /// Checks that the search makes progress, and starts the absent member again once that
     /// has ended.
     pub(super) fn check_repair_progress(&mut self) -> Check {
         let Some(Search { node, file, absent, progressed_at }) = self.search else {

@@ -56,14 +56,14 @@ impl Case {
         })
     }
 
-    /// The case `name` of each release. Its cluster has begun with this many `founders`.
-    pub(super) fn of_clusters(name: &str, founders: usize) -> impl Iterator<Item = Self> {
-        RELEASES.into_iter().map(move |(release, _)| Self::of_cluster(release, name, founders))
+    /// The case `name` of each release. Its cluster has begun with `size` members.
+    pub(super) fn of_clusters(name: &str, size: usize) -> impl Iterator<Item = Self> {
+        RELEASES.into_iter().map(move |(release, _)| Self::of_cluster(release, name, size))
     }
 
-    pub(super) fn of_cluster(release: &str, name: &str, founders: usize) -> Self {
+    pub(super) fn of_cluster(release: &str, name: &str, size: usize) -> Self {
         let ports = FixedPorts::claim();
-        let mut cluster = Cluster::with_size(founders, usize::from(NODES_MAX) - founders);
+        let mut cluster = Cluster::with_size(size, usize::from(NODES_MAX) - size);
         for id in 1..=NODES_MAX {
             cluster.set_address(id.into(), format!("127.0.0.1:{}", PORT_BEFORE_FIRST + id));
         }
