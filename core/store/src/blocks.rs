@@ -93,6 +93,14 @@ pub(crate) struct Block {
 }
 
 impl Block {
+    /// What follows the encoded block at the start of `bytes`. Each of its fields is a varint.
+    pub(crate) fn skip(bytes: &[u8]) -> Option<&[u8]> {
+        const FIELDS: usize = 4;
+        let (last, _) =
+            bytes.iter().enumerate().filter(|(_, byte)| **byte < 0x80).nth(FIELDS - 1)?;
+        Some(&bytes[last + 1..])
+    }
+
     /// Reads, verifies and decompresses the block, and leaves it in `content`. A caller that reads
     /// many blocks passes the same two buffers each time, which saves allocating and zeroing them.
     pub(crate) fn read(
@@ -191,5 +199,21 @@ impl<'a> BlockWriter<'a> {
         self.totals.length += stored.len() as u64;
         self.totals.checksum = crc32(self.totals.checksum, stored);
         Ok(block)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipping_a_block_ends_where_decoding_it_does() {
+        for number in [0, 127, 128, u32::MAX] {
+            let offset = u64::from(number) << 32;
+            let block = Block { offset, bytes: number, raw_bytes: number / 2, checksum: number };
+            let encoded = raft_kv_protocol::binary::encode(&[], &(block, 7_u8));
+            assert_eq!(Block::skip(&encoded), Some(&[7][..]));
+            assert_eq!(Block::skip(&encoded[..encoded.len() - 2]), None);
+        }
     }
 }

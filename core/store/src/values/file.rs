@@ -303,16 +303,16 @@ impl ValueReader {
         let mut found = None;
         let mut end = self.page.ids.end;
         for _ in 0..count {
-            let ((first, block), later): ((ValueId, Block), _) =
-                binary::take(rest).ok_or(Corrupt)?;
+            let (first, block): (ValueId, _) = binary::take(rest).ok_or(Corrupt)?;
             if first > id {
                 end = first;
                 break;
             }
             found = Some((first, block));
-            rest = later;
+            rest = Block::skip(block).ok_or(Corrupt)?;
         }
-        found.map(|(first, block)| (first..end, block)).ok_or(Corrupt)
+        let (first, block) = found.ok_or(Corrupt)?;
+        Ok((first..end, binary::take(block).ok_or(Corrupt)?.0))
     }
 }
 
