@@ -29,11 +29,11 @@ pub enum Marker {
     Diverged,
     /// The last start had `--force-new-cluster`.
     Forced,
-    /// The member's name and cluster token; see [`super::labels`].
+    /// The member's name and cluster token; see [`crate::startup::labels`].
     Labels,
     /// The node has [stopped](crate::startup::halt) with committed writes that the majority lacks.
     LostWrites,
-    /// Where the directory was at the last start; see [`super::confirmation`].
+    /// Where the directory was at the last start; see [`crate::startup::confirmation`].
     Place,
     /// See `Recollection`.
     Recollection,
@@ -43,7 +43,7 @@ pub enum Marker {
     Restored,
     /// A restore has begun, and not finished.
     Restoring,
-    /// See [`super::succession`].
+    /// See [`crate::startup::succession`].
     Succession,
     /// Release 0.4 has [stopped](crate::startup::halt) the node for an older cluster at its
     /// addresses.
