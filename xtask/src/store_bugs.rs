@@ -26,7 +26,7 @@ unused_workspace_package_fields = \"allow\"
 ";
 
 /// File contents by their path from the repository root.
-type Files = BTreeMap<PathBuf, String>;
+type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
     let (seeds, bugs) = match arguments {
@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         if bug == "switch" || !(bugs.is_empty() || bugs.contains(&&*bug)) {
             continue;
         }
-        println!("{bug}  {}", patch.lines().next().unwrap_or_default());
+        println!("{bug}  {}", as_text(patch)?.lines().next().unwrap_or_default());
         let Some((seed, failure)) = first_failure(&simulator, &bug, 0, seeds)? else {
             println!("     NOT CAUGHT in {seeds} seeds");
             missed.push(bug);
@@ -70,22 +70,24 @@ fn build(patches: &Files) -> Result<PathBuf> {
         read(Path::new(path), &mut files)?;
     }
     for (path, patch) in patches {
-        apply(patch, &mut files).map_err(|error| format!("{}: {error}", path.display()))?;
+        apply(as_text(patch)?, &mut files)
+            .map_err(|error| format!("{}: {error}", path.display()))?;
     }
-    let manifest = files.entry("Cargo.toml".into()).or_default();
+    let file = files.entry("Cargo.toml".into()).or_default();
+    let manifest = as_text(file)?;
     let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
     let (members, _) = members.ok_or("Cargo.toml has no list of members")?;
-    *manifest = manifest.replacen(members, r#""sim""#, 1);
+    let manifest = manifest.replacen(members, r#""sim""#, 1);
     // The copy leaves out most users of the workspace's dependencies and fields.
-    *manifest = manifest.replacen("[workspace.lints.cargo]\n", UNUSED_IN_WORKSPACE, 1);
+    *file = manifest.replacen("[workspace.lints.cargo]\n", UNUSED_IN_WORKSPACE, 1).into_bytes();
     read(Path::new("Cargo.lock"), &mut files)?;
     let copy = run::target_dir()?.join("store-bugs");
-    for (path, text) in &files {
+    for (path, bytes) in &files {
         let path = copy.join(path);
         // Unchanged files keep their modification times, so that cargo does not rebuild them.
-        if fs::read_to_string(&path).ok().as_ref() != Some(text) {
+        if fs::read(&path).ok().as_ref() != Some(bytes) {
             fs::create_dir_all(path.parent().unwrap_or(&copy)).map_err(file_error(&path))?;
-            fs::write(&path, text).map_err(file_error(&path))?;
+            fs::write(&path, bytes).map_err(file_error(&path))?;
         }
     }
     let build = ["build", "--release", "--quiet", "--bin", "raft-sim", "--target-dir", "target"];
@@ -93,16 +95,20 @@ fn build(patches: &Files) -> Result<PathBuf> {
     Ok(copy.join("target/release/raft-sim"))
 }
 
-/// Adds a text file, or all text files below a directory.
+/// Adds a file, or all files below a directory.
 fn read(path: &Path, files: &mut Files) -> Result {
     if path.is_dir() {
         for entry in fs::read_dir(path).map_err(file_error(path))? {
             read(&entry.map_err(file_error(path))?.path(), files)?;
         }
-    } else if let Ok(text) = String::from_utf8(fs::read(path).map_err(file_error(path))?) {
-        files.insert(path.to_owned(), text);
+    } else {
+        files.insert(path.to_owned(), fs::read(path).map_err(file_error(path))?);
     }
     Ok(())
+}
+
+fn as_text(bytes: &[u8]) -> Result<&str> {
+    str::from_utf8(bytes).map_err(|error| format!("a patch or its source is not UTF-8: {error}"))
 }
 
 /// Applies a patch in the format that tests/store-bugs/switch.patch describes.
@@ -113,11 +119,12 @@ fn apply(patch: &str, files: &mut Files) -> Result {
             hunk.lines().filter_map(|line| line.strip_prefix(sign)).collect::<Vec<_>>().join("\n")
         };
         let (old, new) = (side('-'), side('+'));
-        let text = files.get_mut(Path::new(path)).filter(|text| text.matches(&old).count() == 1);
-        let text = text.ok_or_else(|| {
-            format!("`{old}` does not occur exactly once in {path}; update the patch")
-        })?;
-        *text = text.replace(&old, &new);
+        let file = files.entry(path.into()).or_default();
+        let text = as_text(file)?;
+        if text.matches(&old).count() != 1 {
+            return Err(format!("`{old}` does not occur exactly once in {path}; update the patch"));
+        }
+        *file = text.replace(&old, &new).into_bytes();
     }
     Ok(())
 }
