@@ -187,9 +187,9 @@ struct Args {
     max_request_bytes: Option<u64>,
 
     /// The number of comparisons, or of operations in one branch, in a transaction of this node's
-    /// clients, up to 16384
-    #[arg(long, value_name = "N", default_value_t = TXN_OPS_DEFAULT)]
-    max_txn_ops: usize,
+    /// clients, up to 16384 [default: 128 in etcd's API, and otherwise what the memory affords]
+    #[arg(long, value_name = "N")]
+    max_txn_ops: Option<usize>,
 
     /// How often an idle watch of the etcd API with progress_notify is told the revision, from
     /// 100ms to 24h [default: 5s]
@@ -491,7 +491,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         request_bytes_max: args
             .max_request_bytes
             .map_or(default.request_bytes_max, |bytes| bytes.try_into().unwrap_or(usize::MAX)),
-        txn_ops_max: args.max_txn_ops,
+        txn_ops_max: args.max_txn_ops.unwrap_or(TXN_OPS_DEFAULT),
+        native_txn_ops_max: args.max_txn_ops,
         watch_progress_interval: args
             .watch_progress_interval
             .unwrap_or(default.watch_progress_interval),

@@ -14,7 +14,12 @@ fn client(cluster: &Cluster, id: u64) -> Client {
 
 #[test]
 fn nodes_with_default_limits_store_and_serve_what_another_has_admitted() {
-    let mut cluster = Cluster::start_with_size(3, 0);
+    let mut cluster = Cluster::with_size(3, 0);
+    for id in 1..=3 {
+        let mut command = cluster.command(id);
+        command.arg("--max-txn-ops=128");
+        cluster.start_as(id, command);
+    }
     let leader = cluster.leader();
     let follower = leader % 3 + 1;
     let mut command = cluster.command(follower);

@@ -189,7 +189,8 @@ async fn run_incarnation(
     let is_greeted = is_continued || matches!(previous, Some(Exit::Corruption(_)));
     let memory = options.memory_bytes.or_else(|| memory_bytes(options.request_bytes_max));
     let memory = memory.unwrap_or(MEMORY_BYTES_DEFAULT);
-    let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
+    let plan =
+        MemoryPlan::for_requests(memory, options.request_bytes_max, options.needed_txn_ops())?;
     let console = &control.hooks.console;
     let mut standby = Standby::new(listener, tls, control);
     if let Some(Exit::Restore(order, resolved)) = previous {
@@ -464,12 +465,14 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
         plan.limits();
     let slot = options.id.0 % SNAPSHOT_SLOTS;
     let steps = 2 * SNAPSHOT_SLOTS;
+    let native_ops_max =
+        options.native_txn_ops_max.unwrap_or(plan.affordable_txn_ops(options.request_bytes_max));
     Limits {
         snapshot_log_bytes: bytes - bytes / steps as usize * slot as usize,
         snapshot_log_entries: entries - entries / steps * slot,
         history_retention: options.history_retention,
         request_bytes_max: options.request_bytes_max,
-        txn_ops_max: options.txn_ops_max,
+        txn_ops_max: native_ops_max.max(options.txn_ops_max),
         values: ValueLimits {
             cache_bytes: options.cache_bytes.unwrap_or(values.cache_bytes),
             ..values

@@ -98,9 +98,12 @@ pub struct NodeOptions {
     /// The most bytes of keys and values in a request of this node's clients, up to 64 MiB. The
     /// node does not start if it has too little memory for such a request.
     pub request_bytes_max: usize,
-    /// The most comparisons, or operations of one branch, in a transaction of this node's clients,
-    /// up to 16,384.
+    /// The most comparisons, or operations of one branch, in a transaction of etcd's API, up to
+    /// 16,384.
     pub txn_ops_max: usize,
+    /// The same for raft-kv's own API, which takes at least `txn_ops_max`. The default is as many as
+    /// the node's memory affords.
+    pub native_txn_ops_max: Option<usize>,
     /// How often an idle watch of the etcd API with `progress_notify` is told the revision, from
     /// 100 ms to a day.
     pub watch_progress_interval: Duration,
@@ -209,6 +212,7 @@ impl NodeOptions {
             connections_max: None,
             request_bytes_max: REQUEST_BYTES_DEFAULT,
             txn_ops_max: TXN_OPS_DEFAULT,
+            native_txn_ops_max: None,
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
             etcd_version: Self::ETCD_VERSION.to_owned(),
             drain_timeout: Duration::from_secs(2),
@@ -291,10 +295,16 @@ impl NodeOptions {
         validate_timing(&self.timing).and(self.validate_addresses()).map_err(NodeError::options)
     }
 
+    /// The length of the transactions for which the node must have memory.
+    pub(crate) fn needed_txn_ops(&self) -> usize {
+        self.txn_ops_max.max(self.native_txn_ops_max.unwrap_or(0))
+    }
+
     fn validate_api(&self) -> Result<(), String> {
         for (flag, value, ceiling) in [
             ("--max-request-bytes", self.request_bytes_max, REQUEST_BYTES_CEILING),
             ("--max-txn-ops", self.txn_ops_max, TXN_OPS_CEILING),
+            ("--max-txn-ops", self.needed_txn_ops(), TXN_OPS_CEILING),
         ] {
             if !(1..=ceiling).contains(&value) {
                 return Err(format!("{flag} {value} is out of range; give 1 to {ceiling}"));

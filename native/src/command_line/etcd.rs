@@ -234,12 +234,14 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     override_with(&mut options.undo_retention, undo_retention);
     options.undo_bytes = settings.take_with("undo-size", super::retention::parse_size)?;
     options.cache_bytes = settings.take_with("cache-size", typed::size)?;
-    for (flag, option, max) in [
-        ("max-txn-ops", &mut options.txn_ops_max, TXN_OPS_CEILING),
-        ("max-request-bytes", &mut options.request_bytes_max, REQUEST_BYTES_CEILING),
-    ] {
-        override_with(option, settings.count(flag, max as u64)?.map(|count| count as usize));
-    }
+    let mut count =
+        |flag, max: usize| settings.count(flag, max as u64).map(|it| it.map(|n| n as usize));
+    options.native_txn_ops_max = count("max-txn-ops", TXN_OPS_CEILING)?;
+    override_with(&mut options.txn_ops_max, options.native_txn_ops_max);
+    override_with(
+        &mut options.request_bytes_max,
+        count("max-request-bytes", REQUEST_BYTES_CEILING)?,
+    );
     options.quota_bytes = settings.count("quota-backend-bytes", i64::MAX.unsigned_abs())?;
     options.archive = settings.take("archive")?;
     options.no_bootstrap = options.archive.is_some();

@@ -97,7 +97,8 @@ impl DiskMonitor {
 /// Lets the node's capacity follow its memory limit, as when a pod is resized in place. The shares
 /// of the clients, the log and the cache stay as they were at the start.
 pub(super) async fn follow_memory(settings: Arc<Settings>, transport: Arc<Transport>) {
-    let NodeOptions { request_bytes_max, txn_ops_max, .. } = settings.options;
+    let NodeOptions { request_bytes_max, .. } = settings.options;
+    let txn_ops_max = settings.options.needed_txn_ops();
     if settings.options.capacity_bytes.or(settings.options.memory_bytes).is_some() {
         return;
     }

@@ -4,7 +4,7 @@ use crate::api::Capacity;
 use crate::budget::{ELEMENT_BYTES, NO_LOGIN_DIVISOR, REQUEST_BYTES, REQUEST_COPIES};
 use crate::net::limits::SLOT_BYTES;
 use raft_kv_disk::error::NodeError;
-use raft_kv_protocol::config::{Limits, REQUEST_BYTES_DEFAULT, ValueLimits};
+use raft_kv_protocol::config::{Limits, REQUEST_BYTES_DEFAULT, TXN_OPS_CEILING, ValueLimits};
 use raft_kv_store::fair::share_max;
 
 /// This fraction of the memory is given to nobody. It absorbs wrong estimates, and leaves the
@@ -70,13 +70,11 @@ impl MemoryPlan {
         bytes_max: usize,
         ops_max: usize,
     ) -> Result<Self, NodeError> {
-        // A transaction has three lists.
-        let needed = REQUEST_COPIES * bytes_max + 3 * ops_max * ELEMENT_BYTES;
         let reserved = replication_bytes(bytes_max);
         let plan = |memory: u64| Self::new(memory.saturating_sub(reserved));
         let suffices = |memory| {
             (reserved == 0 || memory >= reserved + MEMORY_BYTES_MIN)
-                && needed <= share_max(plan(memory).capacity(None).budget_bytes)
+                && ops_max <= plan(memory).affordable_txn_ops(bytes_max)
         };
         if suffices(memory_bytes) {
             return Ok(plan(memory_bytes));
@@ -88,6 +86,15 @@ impl MemoryPlan {
             memory_bytes >> 20,
             enough_mib.expect("64 GiB suffice for the ceilings"),
         )))
+    }
+
+    /// The longest transaction for which the budget can grant the memory, in a request of
+    /// `bytes_max`.
+    pub(crate) fn affordable_txn_ops(self, bytes_max: usize) -> usize {
+        let share = share_max(self.capacity(None).budget_bytes);
+        // A transaction has three lists.
+        let ops = share.saturating_sub(REQUEST_COPIES * bytes_max) / (3 * ELEMENT_BYTES);
+        ops.min(TXN_OPS_CEILING)
     }
 
     /// The capacity of the store in bytes. It is a whole number of MiB.
@@ -170,6 +177,12 @@ mod tests {
         assert!(snapshot_log_bytes + log_keep_bytes + write_window_bytes < 25 << 20);
         let tiny = MemoryPlan::new(0).limits();
         assert!(tiny.write_window_bytes > tiny.request_bytes_max);
+    }
+
+    #[test]
+    fn longest_transaction_follows_the_memory() {
+        let ops = |mib: u64| MemoryPlan::new(mib << 20).affordable_txn_ops(REQUEST_BYTES_DEFAULT);
+        assert_eq!([256, 512, 1_024].map(ops), [6_280, 11_523, TXN_OPS_CEILING]);
     }
 
     #[test]

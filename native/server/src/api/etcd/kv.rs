@@ -97,7 +97,7 @@ impl Kv for Backend {
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
         let is_serializable = is_serializable(request.get_ref());
         let is_compacted = self.api.view.is_compacted();
-        let ops_max = self.api.inbox.limits().txn_ops_max;
+        let ops_max = self.api.settings.options.txn_ops_max;
         let txn = convert::txn(&request.into_inner(), ops_max, is_compacted)?;
         let (result, term): (TxnResult, _) = if txn.is_read_only() {
             self.read(Read::Txn(txn), is_serializable).await?
