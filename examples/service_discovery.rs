@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => {}
-        () = lease.lost() => return Err("the registration has expired".into()),
+        () = lease.ended() => return Err("the registration has expired".into()),
         result = print_instances(&client) => result?,
     }
     client.revoke(lease.id()).await?;

@@ -16,12 +16,13 @@ use std::time::{Duration, Instant};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   id=$(raft-cli lease grant 10)
-  raft-cli set services/web/1 10.0.0.1:80 --lease $id
+  raft-cli set sessions/7 ann --lease $id
   raft-cli lease keep-alive $id &
   raft-cli lease show $id
   raft-cli lease revoke $id
   raft-cli lease list --long
-  raft-cli lease revoke --owner ann";
+  raft-cli lease revoke --owner ann
+To keep a service listed, use raft-cli register, which also replaces a lease that has ended.";
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,7 +34,7 @@ pub(super) enum Command {
         #[arg(value_name = "SECS", value_parser = ttl)]
         ttl: u64,
     },
-    /// Renew a lease until Ctrl-C; exits with 1 if the lease is lost
+    /// Renew a lease until Ctrl-C, also across outages; exits with 1 once the lease has ended
     KeepAlive {
         /// The lease
         #[arg(value_parser = lease_id)]
@@ -98,7 +99,7 @@ pub(super) async fn run(
             renewed(id, lease.ttl().as_secs())?;
             tokio::select! {
                 _ = signals.next() => {}
-                () = lease.lost() => return Err(lost()),
+                () = lease.ended() => return Err(lost()),
             }
         }
         Command::Revoke { id: None, owner } => {
@@ -183,6 +184,7 @@ pub(super) fn is_denied(error: &ClientError) -> bool {
 }
 
 fn lost() -> CliError {
-    let message = "lease lost: it was revoked, or could not be renewed in time; grant a new lease";
+    let message = "lease lost: it has expired or was revoked, or you may no longer renew it; grant a \
+                   new lease, or let raft-cli register do that";
     CliError::Other { code: "lease_lost", message: message.to_owned(), exit_code: 1 }
 }

@@ -9,6 +9,8 @@ use raft_kv_protocol::api::{
 use raft_kv_protocol::client::LeaseTimer;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{LeaseId, Revision};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -16,12 +18,16 @@ use tokio::time::sleep;
 /// The longest sleep between two readings of the clock. Timers stop while the machine is suspended.
 const SLEEP_MAX: Duration = Duration::from_millis(200);
 
-/// A lease that a background task renews every third of its time to live. Renewal stops when the
-/// lease is lost or its last clone is dropped; [`Client::revoke`] ends it at once.
+/// A lease that a background task renews every third of its time to live, also after an outage.
+/// Renewal stops when the lease has [ended](Lease::ended) or its last clone is dropped;
+/// [`Client::revoke`] ends it at once. The lease of a lock is renewed only until it is
+/// [lost](Lease::lost), so that the lock passes on.
 #[derive(Clone, Debug)]
 pub struct Lease {
     clock: Clock,
     timer: watch::Receiver<LeaseTimer>,
+    /// Whether it has been used for a lock or an election.
+    pub(crate) has_lock: Arc<AtomicBool>,
 }
 
 impl Client {
@@ -122,13 +128,15 @@ impl Client {
         let (sender, timer) = watch::channel(first);
         // A silent node must not use up the time that is left for a renewal.
         let client = self.clone().with_timeout(self.timeout.min(first.ttl() / 2));
+        let lease = Lease { clock: self.clock, timer, has_lock: Arc::default() };
+        let has_lock = lease.has_lock.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
-                () = renew(&client, &sender) => {}
+                () = renew(&client, &sender, &has_lock) => {}
             }
         });
-        Ok(Lease { clock: self.clock, timer })
+        Ok(lease)
     }
 }
 
@@ -169,14 +177,22 @@ impl Lease {
             sleep((deadline - self.clock.now()).min(SLEEP_MAX)).await;
         }
     }
+
+    /// Waits until the lease is no longer renewed: the cluster has said that it is gone, or refuses
+    /// this client. Unlike [`Lease::lost`], it outlasts an outage, unless the lease is that of a
+    /// lock. Cancel safe.
+    pub async fn ended(&self) {
+        let mut timer = self.timer.clone();
+        while timer.changed().await.is_ok() {}
+    }
 }
 
-/// Renews a lease until it is lost.
-async fn renew(client: &Client, shared: &watch::Sender<LeaseTimer>) {
+/// Renews a lease until it has ended or, if it `has_lock`, is lost.
+async fn renew(client: &Client, shared: &watch::Sender<LeaseTimer>, has_lock: &AtomicBool) {
     let (clock, mut timer) = (client.clock, *shared.borrow());
-    while !timer.is_lost(clock.now()) {
-        let Some(call) = timer.renew(clock.now()) else {
-            sleep((timer.deadline() - clock.now()).min(SLEEP_MAX)).await;
+    while !(timer.has_ended() || has_lock.load(Ordering::Relaxed) && timer.is_lost(clock.now())) {
+        let Some(call) = timer.renew_until_ended(clock.now()) else {
+            sleep((timer.renew_at() - clock.now()).min(SLEEP_MAX)).await;
             continue;
         };
         let response = client.execute(call).await.map_err(|error| match error {

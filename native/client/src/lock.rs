@@ -9,9 +9,10 @@ use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::client::Call;
 use raft_kv_protocol::client::lock::{Acquire, AwaitLoss, Place, Recipe, Release, Step, Tenure};
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::id::Revision;
+use raft_kv_protocol::id::{LeaseId, Revision};
 use raft_kv_protocol::request::Request;
 use raft_kv_protocol::time::Instant;
+use std::sync::atomic::Ordering;
 
 /// A held lock, or the leadership of an election. It lasts until it is released or its lease ends.
 #[derive(Debug)]
@@ -89,6 +90,10 @@ impl Client {
         lease: &Lease,
         on_wait: impl FnMut(&Bytes),
     ) -> Result<Lock, ClientError> {
+        if lease.is_lost() {
+            return Err(Error::LeaseNotFound.into());
+        }
+        lease.has_lock.store(true, Ordering::Relaxed);
         let recipe = Acquire::new(&name.into(), lease.id(), Some(value.into()), random());
         let mut contender = Contender { client: self, lease, recipe, is_held: false };
         let held = tokio::select! {
@@ -155,6 +160,20 @@ impl Lock {
     /// A comparison that holds only while this lock is held. It fences a transaction in the store.
     pub fn guard(&self) -> Compare {
         self.place.guard()
+    }
+
+    /// Replaces the value of the holder's key, and attaches the key to `lease`. With another lease
+    /// than its own, the lock stays taken until that one ends.
+    ///
+    /// # Errors
+    /// [`Error::ConditionFailed`] if the lock is no longer held.
+    pub async fn proclaim(
+        &self,
+        value: impl Into<Bytes>,
+        lease: LeaseId,
+    ) -> Result<(), ClientError> {
+        let result = self.client.txn(self.place.proclaim(value.into(), Some(lease))).await?;
+        Ok(result.written().map(drop)?)
     }
 
     /// Waits until the lock can no longer be relied on: its lease is lost, its key is deleted, or

@@ -3,6 +3,10 @@
 //! The cluster counts a lease's time to live from when the leader receives a renewal. The holder
 //! counts from when it started that call, and gives up the lease a fifth of the time early. It
 //! therefore knows of the loss before the cluster deletes its keys, even if it can reach no node.
+//!
+//! A lease that is *lost* in that sense may still exist, because an outage extends it. Whoever wants
+//! to keep its keys goes on renewing it until the cluster says that it has *ended*. The holder of a
+//! lock stops at the loss instead, so that the lock passes on.
 
 use crate::api::{LeaseInfo, TTL_MAX, TTL_MIN, Write};
 use crate::client::{Backoff, Call};
@@ -22,6 +26,7 @@ pub struct LeaseTimer {
     started_at: Instant,
     renew_at: Instant,
     lost_at: Instant,
+    has_ended: bool,
 }
 
 impl LeaseTimer {
@@ -33,26 +38,51 @@ impl LeaseTimer {
 
     fn renewed(id: LeaseId, ttl: Duration, started_at: Instant) -> Self {
         let (renew_at, lost_at) = (started_at + ttl / 3, started_at + (ttl - ttl / 5));
-        Self { id, ttl, started_at, renew_at, lost_at }
+        Self { id, ttl, started_at, renew_at, lost_at, has_ended: false }
     }
 
     /// Starts a renewal, if one is due and the lease is not lost. Its result goes to
     /// [`LeaseTimer::on_response`].
     pub fn renew(&mut self, now: Instant) -> Option<Call> {
-        (now >= self.renew_at && !self.is_lost(now)).then(|| {
+        if self.is_lost(now) { None } else { self.renew_until_ended(now) }
+    }
+
+    /// Like [`LeaseTimer::renew`], but also for a lost lease.
+    pub fn renew_until_ended(&mut self, now: Instant) -> Option<Call> {
+        (now >= self.renew_at && !self.has_ended).then(|| {
             (self.started_at, self.renew_at) = (now, Instant::MAX);
-            Call::new(Write::KeepAlive { id: self.id }.into(), self.lost_at)
+            let deadline = if self.is_lost(now) { now + self.ttl / 3 } else { self.lost_at };
+            Call::new(Write::KeepAlive { id: self.id }.into(), deadline)
         })
     }
 
     /// Handles the result of a renewal. A lost lease stays lost.
     pub fn on_response(&mut self, now: Instant, response: &Response) {
         match response {
-            _ if self.is_lost(now) => {}
+            Ok(_) if self.is_lost(now) => self.renew_at = self.started_at + self.ttl / 3,
             Ok(_) => *self = Self::renewed(self.id, self.ttl, self.started_at),
-            Err(Error::LeaseNotFound) => self.lost_at = now,
-            Err(_) => self.renew_at = self.started_at + Backoff::MAX,
+            Err(Error::LeaseNotFound) => {
+                (self.lost_at, self.has_ended) = (self.lost_at.min(now), true);
+            }
+            Err(error) => {
+                self.renew_at = self.started_at + Backoff::MAX;
+                self.has_ended = self.is_lost(now)
+                    && matches!(
+                        error,
+                        Error::Auth { .. } | Error::Denied { .. } | Error::ClusterMismatch { .. }
+                    );
+            }
         }
+    }
+
+    /// Whether the cluster no longer has the lease, or has refused this holder until it was lost.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// When the next renewal is due.
+    pub fn renew_at(&self) -> Instant {
+        self.renew_at
     }
 
     /// Whether the lease may have expired, or is about to.
@@ -147,5 +177,20 @@ mod tests {
         assert!(timer.renew(at(11)).is_some());
         timer.on_response(at(17), &success);
         assert!(timer.is_lost(at(17)) && timer.renew(at(17)).is_none());
+    }
+
+    #[test]
+    fn lost_lease_can_be_renewed_until_the_cluster_says_that_it_has_ended() {
+        let at = |seconds| Instant(0) + Duration::from_secs(seconds);
+        let mut timer = LeaseTimer::renewed(LeaseId(1), Duration::from_secs(15), at(0));
+        let success = Ok(Reply::Done { revision: Revision(1) });
+        for (start, response) in [(60, Err(Error::NoQuorum)), (65, success)] {
+            assert_eq!(timer.renew_until_ended(at(start)).unwrap().deadline(), at(start + 5));
+            timer.on_response(at(start), &response);
+        }
+        assert_eq!((timer.renew_at(), timer.lost_at(), timer.has_ended()), (at(70), at(12), false));
+        assert!(timer.renew_until_ended(at(70)).is_some());
+        timer.on_response(at(70), &Err(Error::LeaseNotFound));
+        assert!(timer.has_ended() && timer.renew_until_ended(Instant::MAX).is_none());
     }
 }
