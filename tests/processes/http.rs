@@ -203,6 +203,12 @@ fn ttl_grants_a_lease_that_expires_and_that_other_keys_can_share() {
     assert!(call(address, "GET /v1/kv/attached", "", "").1.contains(lease));
     assert_eq!(call(address, "PUT /v1/kv/long?ttl=600&if_absent", "", "").0, 412);
     assert_eq!(call_json(address, "GET /v1/status", "")["store"]["leases"], 1);
+    let renewed = call_json(address, &format!("POST /v1/lease/{lease}"), "");
+    assert_eq!([&renewed["lease"], &renewed["ttl"]], [&json!(lease), &json!(600)]);
+    call_json(address, &format!("DELETE /v1/lease/{lease}"), "");
+    let gone = ["GET /v1/kv/attached".to_owned(), format!("POST /v1/lease/{lease}")];
+    assert_eq!(gone.map(|line| call(address, &line, "", "").0), [404; 2]);
+    assert_eq!(call(address, "POST /v1/lease/none", "", "").0, 400);
     call_json(address, "PUT /v1/kv/short?ttl=2", "");
     wait_until("the key expires", || call(address, "GET /v1/kv/short", "", "").0 == 404);
 }

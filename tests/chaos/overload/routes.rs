@@ -3,7 +3,7 @@
 use super::values::Values;
 
 /// A request line. `{name}` is a field, and the parameters after `?` are optional.
-pub(super) const ROUTES: [&str; 16] = [
+pub(super) const ROUTES: [&str; 19] = [
     "GET /v1/kv/{key}?revision&consistency",
     "HEAD /v1/kv/{key}?revision&consistency",
     "GET /v1/kv/{prefix}?revision&consistency&limit&after&keys_only",
@@ -12,6 +12,9 @@ pub(super) const ROUTES: [&str; 16] = [
     "DELETE /v1/kv/{prefix}",
     "GET /v1/watch/{key}?from_revision&previous",
     "GET /v1/watch/{prefix}?from_revision&previous",
+    "GET /v1/lease/{lease}",
+    "POST /v1/lease/{lease}",
+    "DELETE /v1/lease/{lease}",
     "POST /v1/login",
     "GET /v1/status",
     "GET /metrics",
@@ -30,7 +33,11 @@ pub(super) fn line(route: &'static str, values: &mut Values) -> (&'static str, S
     let (method, target) = route.split_once(' ').expect("a route has a method");
     let (path, parameters) = target.split_once('?').unwrap_or((target, ""));
     let (path, field) = path.trim_end_matches('}').split_once('{').unwrap_or((path, ""));
-    let key = if field.is_empty() { String::new() } else { text(field, values) };
+    let key = match field {
+        "" => String::new(),
+        "lease" => format!("{:x}", values.number(field)),
+        _ => text(field, values),
+    };
     let mut query = Vec::from_iter((field == "prefix").then(|| field.to_owned()));
     for name in parameters.split_terminator('&') {
         if values.flag(name) {

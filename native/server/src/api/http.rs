@@ -1,7 +1,8 @@
-//! The HTTP API: keys at `/v1/kv/{key}`, watches at `/v1/watch/{key}`, status and health checks,
-//! and the web page.
+//! The HTTP API: keys at `/v1/kv/{key}`, watches at `/v1/watch/{key}`, leases at `/v1/lease/{id}`,
+//! status and health checks, and the web page.
 
 mod keys;
+mod lease;
 mod preconditions;
 mod probes;
 pub(crate) mod query;
@@ -38,6 +39,7 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         .route("/v1/kv/{*key}", any(serve_key))
         .route("/v1/watch/", read_only(get(serve_watch)))
         .route("/v1/watch/{*key}", read_only(get(serve_watch)))
+        .route("/v1/lease/{id}", any(serve_lease))
         .route("/v1/login", any(log_in))
         .route("/v1/status", read_only(get(status)))
         .route("/metrics", read_only(get(metrics)))
@@ -94,6 +96,14 @@ async fn serve_watch(
     head: Parts,
 ) -> HttpResponse {
     or_rejection(async { watch::serve(&api, &context, key_of(&head.uri)?, &head).await }.await)
+}
+
+async fn serve_lease(
+    State(api): State<Arc<Api>>,
+    Extension(context): Extension<CallContext>,
+    head: Parts,
+) -> HttpResponse {
+    or_rejection(async { lease::serve(&api, &context, &key_of(&head.uri)?, &head).await }.await)
 }
 
 /// `/v1/login`: exchanges Basic credentials for a token.

@@ -8,6 +8,14 @@ use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{LeaseId, Revision};
 use raft_kv_protocol::request::Consistency;
 
+/// How to write a lease ID.
+pub(super) const LEASE_ADVICE: &str = "give a lease ID of up to 16 hex digits";
+
+/// Parses a lease ID as the API prints it.
+pub(super) fn parse_lease(text: &str) -> Option<LeaseId> {
+    u64::from_str_radix(text, 16).ok().map(LeaseId).filter(|id| *id != LeaseId::NONE)
+}
+
 /// The query parameters of a request. Each accessor consumes its parameter, and [`Query::finish`]
 /// rejects the rest, so that a misspelled condition is never ignored.
 #[derive(Debug)]
@@ -77,9 +85,7 @@ impl Query {
     /// # Errors
     /// The ID is malformed.
     pub(crate) fn lease(&mut self) -> Result<Option<LeaseId>, Error> {
-        self.parsed("lease", "give a lease ID of up to 16 hex digits", |text| {
-            u64::from_str_radix(text, 16).ok().map(LeaseId).filter(|id| *id != LeaseId::NONE)
-        })
+        self.parsed("lease", LEASE_ADVICE, parse_lease)
     }
 
     /// The consistency of a read: `consistency=linearizable` (the default) or `consistency=local`.
