@@ -303,7 +303,11 @@ impl fmt::Display for Error {
                 write!(f, "not the leader: the request was not executed; send it to node {node}")
             }
             Self::NotLeader { hint: None } => {
-                write!(f, "no leader is known: the request was not executed; retry in a moment")
+                write!(
+                    f,
+                    "no leader is known: the request was not executed; run raft-cli status to see \
+                     whether an election is under way, or what the nodes wait for"
+                )
             }
             Self::OutcomeUnknown => write!(
                 f,
@@ -397,9 +401,9 @@ impl fmt::Display for Error {
             ),
             Self::TooManyOperations => write!(
                 f,
-                "too many operations: a transaction may have --max-txn-ops (128 by default), \
-                 including those of enclosing transactions, and 16 range comparisons or deletes \
-                 over the same key, and may compare 64 MiB of values; split it"
+                "too many operations: a transaction may have the node's --max-txn-ops, including \
+                 those of enclosing transactions, and 16 range comparisons or deletes over the \
+                 same key, and may compare 64 MiB of values; split it"
             ),
             Self::ResultOmitted { revision, succeeded } => write!(
                 f,

@@ -156,12 +156,6 @@ impl MemoryBudget {
         self.state().consumers.report()
     }
 
-    /// Names the client that has sent this node the most bytes.
-    pub(crate) fn largest_sender(&self) -> String {
-        let largest = self.clients().into_iter().max_by_key(|client| client.received_bytes);
-        largest.map_or("a client of another node".to_owned(), |client| client.to_string())
-    }
-
     /// Counts work that the replica has done for `flow`.
     pub(crate) fn add_work(&self, flow: Flow, units: usize) {
         if let Some(owner) = self.state().owners.get(&flow) {

@@ -247,9 +247,9 @@ impl Driver {
             }
             self.execute(effects);
             if self.replica.has_complete_state() {
-                let Shared { settings, budget, .. } = &self.shared;
+                let settings = &self.shared.settings;
                 let status = self.replica.store_status();
-                self.quota_log.update(status, settings, budget);
+                self.quota_log.update(status, settings);
                 self.quota_log.update_disk(self.replica.full_disk(), settings);
                 self.values.log(status.values, self.replica.last_corruption());
             }

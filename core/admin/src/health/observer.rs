@@ -190,6 +190,7 @@ impl Observer {
                 || !self.is_recent(self.commits.at),
             expects_diagnostics: !self.has_only_statuses,
             archive: self.diagnostics.values().find_map(|(it, _)| it.settings.archive.as_deref()),
+            has_tls: self.diagnostics.values().next().map(|(it, _)| it.settings.has_tls),
             foreign_nodes: self
                 .diagnostics
                 .values()

@@ -87,12 +87,21 @@ pub(super) fn no_cluster(state: &ClusterState) -> Finding {
     }
     let (source, flag) = state.archive.map_or(("BACKUP", ""), |url| (url, " --empty"));
     let source = raft_kv_protocol::text::shell::word(source);
-    let advice = format!(
-        "if all nodes have lost their data, restore it with raft-cli restore {source} (without \
-         TLS, stop each node and run raft-kv restore {source} --replace); otherwise add the node \
-         to its cluster with raft-cli member add, or create a new, empty cluster with raft-cli \
-         init{flag} (without TLS, run raft-kv init{flag} for a majority of the initial members)"
-    );
+    // raft-cli needs root's certificate for both.
+    let (restore, init) = if state.has_tls == Some(false) {
+        (
+            format!("stop each node and run raft-kv restore {source} --replace"),
+            format!("run raft-kv init{flag} for a majority of the initial members"),
+        )
+    } else {
+        (format!("run raft-cli restore {source}"), format!("run raft-cli init{flag}"))
+    };
+    let lost = format!("if all nodes have lost their data, {restore}");
+    let new = format!("if this is a new cluster, {init}");
+    let has_had_data = state.archive.is_some() || !state.with_quarantined_data.is_empty();
+    let [likely, other] = if has_had_data { [lost, new] } else { [new, lost] };
+    let advice =
+        format!("{likely}; {other}; to join a running cluster, run raft-cli member add there");
     match salvage_advice(state) {
         Some(salvage) => {
             let advice = format!("{salvage}; only then, {advice}");

@@ -33,6 +33,8 @@ pub struct ClusterState<'a> {
     pub(super) expects_diagnostics: bool,
     /// The URL of the archive, if any node knows one. That node need not be a member.
     pub(super) archive: Option<&'a str>,
+    /// Whether the nodes use TLS, if any has said so.
+    pub(super) has_tls: Option<bool>,
     /// The [foreign nodes](Diagnostics::foreign_nodes) of all nodes, members or not.
     pub(super) foreign_nodes: Vec<&'a ForeignNode>,
     /// The nodes that have [quarantined data](Diagnostics::has_quarantined_data), members or not.

@@ -1,6 +1,5 @@
 //! Warnings about the quota, the capacity and full disks.
 
-use crate::budget::MemoryBudget;
 use crate::settings::Settings;
 use raft_kv_disk::system::old_copies;
 use raft_kv_disk::throttle::Throttle;
@@ -27,12 +26,7 @@ pub(super) struct QuotaLog {
 
 impl QuotaLog {
     /// Compares the store with what was last logged.
-    pub(super) fn update(
-        &mut self,
-        store: StoreStatus,
-        settings: &Settings,
-        budget: &MemoryBudget,
-    ) {
+    pub(super) fn update(&mut self, store: StoreStatus, settings: &Settings) {
         let Some(capacity) = store.capacity_bytes else { return };
         let Some(memory) = store.memory_limit_bytes else { return };
         let own = settings.capacity_bytes;
@@ -58,10 +52,9 @@ impl QuotaLog {
             let limit = store.evicting_limit();
             warn!(
                 "the {limit} has forced out history older than {} s, so paged lists and resumed \
-                 watches may fail as compacted; {}, or check {}, which has sent this node the most",
+                 watches may fail as compacted; {}, or find the busiest writer with raft-cli top",
                 seconds + 1,
-                limit.remedy(),
-                budget.largest_sender()
+                limit.remedy()
             );
         }
         if self.is_full == store.is_full() || (!self.is_full && !self.throttle.allows()) {
@@ -73,9 +66,9 @@ impl QuotaLog {
         if self.is_full {
             warn!(
                 "alarm NOSPACE raised: the store has reached its {limit} of {bytes} bytes and \
-                 rejects writes that add data; delete keys, or {}; {} has sent this node the most",
-                limit.remedy(),
-                budget.largest_sender()
+                 rejects writes that add data; find the largest prefixes with raft-cli usage and \
+                 delete keys, or {}",
+                limit.remedy()
             );
             if limit == Limit::Disk {
                 name_old_copies(settings);
