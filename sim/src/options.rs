@@ -333,6 +333,8 @@ pub struct StoreOptions {
     pub has_readers: bool,
     /// Adds an operator who undoes and reverts the changes of the others.
     pub has_undoer: bool,
+    /// Adds an operator who applies files of settings, unless there is one who undoes changes.
+    pub has_applier: bool,
     /// Maximum time between two actions of a client.
     pub think_max: Duration,
     /// Probability that a watch client acknowledges its responses when it acts.
@@ -540,6 +542,7 @@ impl Options {
         let Some(store) = &mut workload.store else { return self };
         store.has_readers = focus != Focus::Coordination && random.chance(600_000);
         store.has_undoer = store.clients > 0 && self.seed % 2 == 1;
+        store.has_applier = store.clients > 0 && self.seed % 8 == 4;
         if focus == Focus::Coordination || (focus != Focus::Store && random.chance(300_000)) {
             store.contenders = random.pick(&[2, 3, 3, 4]);
             // Each may leave its key behind, and the next then waits for that lease to expire.
@@ -593,6 +596,7 @@ impl Options {
             contenders: 0,
             has_readers: false,
             has_undoer: false,
+            has_applier: false,
             has_auth: false,
             fuzz: None,
         });

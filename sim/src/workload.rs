@@ -8,6 +8,7 @@
 //! of the store.
 
 pub(crate) mod access;
+pub(crate) mod applier;
 pub(crate) mod archiver;
 pub(crate) mod attempt;
 pub(crate) mod contender;

@@ -1,4 +1,5 @@
-//! Checks the plans of undo and revert against the model: what they preview, write and leave.
+//! Checks the plans of undo, revert and apply against the model: what they preview, write and
+//! leave.
 
 use crate::checker::locks::LOCK_NAME;
 use crate::checker::{Check, Property, ensure};
@@ -18,6 +19,8 @@ pub(crate) enum PlanReport {
     Started,
     /// With the revision of its baseline, if the cluster can compare that.
     Previewed(Box<Selection>, TxnLimits, Vec<Step>, Option<Revision>),
+    /// The preview of an apply.
+    ApplyPreviewed(Vec<Step>),
     Sent(Write),
     Skipped(Vec<Step>),
     Finished {
@@ -57,6 +60,9 @@ impl Plans {
                 (self.since, self.steps) = (selection.goal.since(), steps.into());
                 self.previewed = model.last();
                 return self.check_preview(&selection, limits, model);
+            }
+            PlanReport::ApplyPreviewed(steps) => {
+                (self.steps, self.previewed) = (steps.into(), model.last());
             }
             PlanReport::Sent(write) => self.sent.push((write, self.steps.clone(), self.baseline)),
             PlanReport::Skipped(steps) => {

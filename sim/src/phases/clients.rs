@@ -14,6 +14,7 @@ use crate::phases::what_if::WhatIf;
 use crate::queue::Event;
 use crate::random::{Purpose, Random, mix};
 use crate::sometimes::Point;
+use crate::workload::applier::Applier;
 use crate::workload::archiver::Archiver;
 use crate::workload::attempt::Attempt;
 use crate::workload::contender::Contender;
@@ -63,6 +64,7 @@ pub(super) enum Client {
     Visitor(Box<Visitor>),
     Renewer(Box<Renewer>),
     Undoer(Box<Undoer>),
+    Applier(Box<Applier>),
 }
 
 impl Client {
@@ -77,6 +79,7 @@ impl Client {
             | Self::Archiver(_)
             | Self::Visitor(_)
             | Self::Undoer(_)
+            | Self::Applier(_)
             | Self::Renewer(_) => None,
         }
     }
@@ -93,6 +96,7 @@ impl Clients {
         };
         let has_renewer =
             store.contenders > 0 || (store.clients > 0 && options.network.has_connections);
+        let has_applier = store.has_applier && !store.has_undoer;
         let others = (0..store.clients)
             .map(|it| Client::Store(StoreClient::new(role(it), store.think_max, timeout).into()))
             .chain((0..store.watchers).map(|_| Client::Watch(WatchClient::new(store).into())))
@@ -101,7 +105,8 @@ impl Clients {
             .chain(store.has_readers.then(|| Client::Lister(Lister::new(timeout).into())))
             .chain(store.has_readers.then(|| Client::Archiver(Archiver::new(timeout).into())))
             .chain(has_renewer.then(|| Client::Renewer(Renewer::new(timeout).into())))
-            .chain(store.has_undoer.then(|| Client::Undoer(Undoer::new(timeout).into())));
+            .chain(store.has_undoer.then(|| Client::Undoer(Undoer::new(timeout).into())))
+            .chain(has_applier.then(|| Client::Applier(Applier::new(timeout).into())));
         Self {
             workload: Workload::new(options),
             watcher: ScriptedWatcher::default(),
@@ -161,6 +166,7 @@ impl Clients {
                 Client::Lock(it) => it.poll(&mut cx),
                 Client::Observer(it) => it.poll(&mut cx),
                 Client::Undoer(it) => it.poll(&mut cx),
+                Client::Applier(it) => it.poll(&mut cx),
                 Client::Lister(it) => it.poll(&mut cx),
                 Client::Archiver(it) => it.poll(&mut cx),
                 Client::Visitor(it) => it.poll(&mut cx),

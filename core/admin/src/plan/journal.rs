@@ -77,7 +77,7 @@ impl Journal {
         self.skipped.extend(&other.skipped);
     }
 
-    pub(super) fn add_revision(&mut self, revision: Revision) {
+    pub(crate) fn add_revision(&mut self, revision: Revision) {
         add_run(&mut self.revisions, (revision, revision), |revision| revision.0);
     }
 

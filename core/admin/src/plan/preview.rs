@@ -55,6 +55,11 @@ impl Preview {
         self.leased += u64::from(step.needed_lease().is_some_and(|id| Some(id) != lease));
     }
 
+    /// Sets the number of transactions, for steps that are not divided as an undo's are.
+    pub(crate) fn in_transactions(self, transactions: u64) -> Self {
+        Self { transactions, ..self }
+    }
+
     /// Each action that occurs, in order, with the number of its steps and a few of them.
     pub fn groups(&self) -> impl Iterator<Item = (Action, u64, &[Step])> {
         self.groups.iter().map(|(action, (count, rows))| (*action, *count, &rows[..]))
