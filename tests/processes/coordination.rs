@@ -20,7 +20,7 @@ fn spawn(list: &str, arguments: &[&str]) -> Node {
 }
 
 /// Runs `raft-cli`, asserts success and returns its standard output.
-fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
+pub(crate) fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.cli(arguments);
     assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
     output.stdout
@@ -258,8 +258,11 @@ fn lock_passes_to_waiters_in_order_across_a_failover() {
     let mut waiters = [2, 3, 4].map(|queued| {
         let waiter = lock("echo $RAFT_FENCING_TOKEN");
         wait_for_contenders(&cluster, "job/", queued);
-        let notice = "Waiting for lock job, queued behind the key job/";
-        waiter.diagnostics.wait_for("the notice", |line| line.starts_with(notice));
+        let notice = format!(
+            "Waiting for lock job, which is held by process {} on",
+            holder.pid().as_raw_pid()
+        );
+        waiter.diagnostics.wait_for("the notice", |line| line.starts_with(&notice));
         waiter
     });
     // The departure of the contender before it must not let the last one in.

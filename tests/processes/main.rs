@@ -8,6 +8,7 @@ mod bench;
 #[cfg(target_os = "linux")]
 mod catch_up;
 mod cli;
+mod configuration;
 mod connections;
 mod coordination;
 mod demo;
@@ -23,6 +24,7 @@ mod fsync;
 mod full_disk;
 #[cfg(target_os = "linux")]
 mod full_store;
+mod hosts;
 mod http;
 mod http2;
 mod incarnations;

@@ -7,8 +7,9 @@ use super::purge;
 use super::shared::usage_message;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
-    alarm, auth, backup, bench, bundle, certs, doctor, events, history, import, init, lease, lock,
-    member, restore, top, txn, ui, undo, upgrade, usage, watch,
+    alarm, apply, auth, backup, bench, bundle, certs, doctor, edit, events, exec, export, history,
+    import, init, lease, lock, member, register, render, restore, top, txn, ui, undo, upgrade,
+    usage, watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -24,6 +25,7 @@ Examples:
   raft-cli get name
   raft-cli list user/ --limit 10
   raft-cli watch user/ --prefix
+  raft-cli apply app/ settings.yaml
   raft-cli lock backup -- ./backup.sh
   raft-cli --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs status
   raft-cli member add db4:8001 --dry-run";
@@ -34,7 +36,7 @@ Exit codes:
   1  anything else, such as a rejected membership change
   2  usage: unknown flag, bad value
   3  key, lease, user or role not found, or nothing matches an undo or a revert
-  4  condition failed, or an undo or a revert has left keys alone, or they did not stay
+  4  condition failed, the store differs from a file, a lock is taken, or keys were left alone
   5  no leader, no quorum or no node reachable: nothing was done
   6  outcome unknown: the request may or may not take effect
   7  denied: no log-in, a wrong password or a missing permission
@@ -79,6 +81,7 @@ const LIST_EXAMPLES: &str = "\
 Examples:
   raft-cli list                       every key and its value, separated by a tab
   raft-cli list user/ --limit 10
+  raft-cli list app/ --folders        one level, as ls shows it
   raft-cli list --keys-only | wc -l
   raft-cli --cluster db1:8001 list --local    works without a quorum
 Tabs, line breaks, backslashes and bytes that are not UTF-8 print as \\t, \\n, \\r, \\\\ and \\xFF.
@@ -105,8 +108,10 @@ Examples:
   raft-cli completions zsh > ~/.zfunc/_raft-cli";
 
 /// The commands as `--help` lists them. clap has only one heading for all.
-const GROUPS: [(&str, &str); 8] = [
+const GROUPS: [(&str, &str); 10] = [
     ("Keys", "set get delete list txn watch"),
+    ("Configuration", "apply export edit"),
+    ("Hosts", "render exec register"),
     ("Coordination", "lease lock elect"),
     ("History", "history diff undo revert compact purge"),
     ("Monitoring", "status doctor ui top usage events alarm bundle"),
@@ -124,11 +129,11 @@ const GLOBAL: &str = "Global options";
 #[command(name = "raft-cli", version, propagate_version = true)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct Cli {
-    /// Addresses or URLs of some or all nodes; the first reachable one is used
+    /// Addresses or URLs of some or all nodes; the first reachable one is used [default: from the
+    /// settings file, or else localhost:8001,localhost:8002,localhost:8003]
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "HOST:PORT,...")]
     #[arg(env = "RAFT_CLUSTER", hide_env_values = true)]
-    #[arg(default_value = "localhost:8001,localhost:8002,localhost:8003")]
-    pub(super) cluster: Endpoints,
+    pub(super) cluster: Option<Endpoints>,
 
     /// Request timeout, including retries; `status` waits at most 2 seconds per node
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "SECS")]
@@ -219,6 +224,9 @@ pub(super) enum Command {
         /// Has no effect; `get`, `delete` and `watch` need it for a prefix
         #[arg(long = "prefix", hide = true)]
         _is_prefix: bool,
+        /// Show all keys with another slash after PREFIX as one line for each folder
+        #[arg(long)]
+        folders: bool,
         /// Print at most this many keys
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         limit: Option<u64>,
@@ -232,6 +240,27 @@ pub(super) enum Command {
         #[arg(long)]
         local: bool,
     },
+    /// Make the keys under a prefix equal to a file of settings, after a preview
+    #[command(after_help = apply::EXAMPLES)]
+    Apply(apply::ApplyArgs),
+    /// Write the keys under a prefix as JSON, YAML, TOML, .env, JSON Lines or a directory
+    #[command(after_help = export::EXAMPLES)]
+    Export(export::ExportArgs),
+    /// Change a value in your editor
+    #[command(after_help = edit::EXAMPLES)]
+    Edit {
+        /// The key
+        key: OsString,
+    },
+    /// Keep files equal to the keys under a prefix, and reload their service
+    #[command(after_help = render::EXAMPLES)]
+    Render(render::RenderArgs),
+    /// Run a command with the keys under a prefix as its environment
+    #[command(after_help = exec::EXAMPLES)]
+    Exec(exec::ExecArgs),
+    /// Keep a service listed while it is healthy
+    #[command(after_help = register::EXAMPLES)]
+    Register(register::RegisterArgs),
     /// Print the changes to keys with their times and users, oldest first
     #[command(after_help = history::HISTORY_EXAMPLES)]
     History(history::HistoryArgs),

@@ -1,10 +1,15 @@
-//! `raft-cli certs`: creates a CA, and issues and checks certificates. It contacts no node.
+//! `raft-cli certs`: creates a CA, and issues, revokes and checks certificates. It contacts no
+//! node.
 
 mod check;
+mod revoke;
 
 use super::error::CliError;
 use super::output::{Output, print};
+use super::output_file;
+use super::settings::{FILE_NAME, Settings};
 use clap::{Args, Subcommand};
+use raft_kv_net::address::is_loopback;
 use raft_kv_net::certificates::{
     self, CA, CertificatePaths, NODE, certificate_path, client_stem, key_path,
 };
@@ -13,7 +18,7 @@ use raft_kv_net::tls::issue::{Authority, Issued, hosts_of};
 use rustls::pki_types::DnsName;
 use serde_json::json;
 use std::io::Write as _;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 pub(super) const EXAMPLES: &str = "\
@@ -22,10 +27,11 @@ Examples:
   raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs
   raft-cli --cluster db1:8001 --certs-dir certs status
   raft-cli certs client certs alice --out alice     a directory to hand to alice
+  raft-cli --certs-dir alice status                 it has her certificate and the addresses
   raft-cli certs node certs db4 --out db4           a directory for a new node
   raft-cli certs node certs                         renew node.crt for the same hosts
-A node needs ca.crt, node.crt and node.key, and reloads them when they change. Only this command
-needs ca.key, so keep that file off the nodes.";
+A node needs ca.crt, node.crt, node.key and any ca.crl, and reloads them when they change. Only this
+command needs ca.key, so keep that file off the nodes.";
 
 /// The longest common name (RFC 5280, appendix A.1).
 const USER_BYTES_MAX: usize = 64;
@@ -54,7 +60,7 @@ pub(super) enum Command {
         #[command(flatten)]
         options: IssueOptions,
     },
-    /// Issue or renew a client certificate
+    /// Issue or renew a client certificate, with a settings file that has the addresses of --cluster
     #[command(after_help = EXAMPLES)]
     Client {
         /// The directory with ca.crt and ca.key
@@ -67,6 +73,15 @@ pub(super) enum Command {
         monitor: bool,
         #[command(flatten)]
         options: IssueOptions,
+    },
+    /// Revoke a user's certificates, or the one in a file
+    #[command(after_help = revoke::EXAMPLES)]
+    Revoke {
+        /// The directory with ca.crt and ca.key
+        dir: PathBuf,
+        /// A user name, or the path of a certificate
+        #[arg(value_name = "USER|FILE")]
+        subject: PathBuf,
     },
     /// Check that a node would accept these certificates, with the CAs of --ca-file or --certs-dir
     #[command(after_help = check::EXAMPLES)]
@@ -96,6 +111,7 @@ pub(super) struct IssueOptions {
 
 pub(super) fn run(
     command: Command,
+    addresses: Option<Vec<String>>,
     paths: &CertificatePaths,
     output: &Output,
 ) -> Result<(), CliError> {
@@ -106,6 +122,7 @@ pub(super) fn run(
             certificates::create_ca(&dir, &ca)?;
             certificates::write_pair(&dir, NODE, &node)?;
             certificates::write_pair(&dir, &client_stem("root"), &root)?;
+            certificates::record(&dir, &client_stem("root"), &root)?;
             report(&dir, CA, &ca, "the CA", output)?;
             report(&dir, NODE, &node, &format!("nodes at {}", hosts.join(", ")), output)?;
             report(&dir, &client_stem("root"), &root, "user root", output)
@@ -122,8 +139,10 @@ pub(super) fn run(
                 hosts = hosts_of(&certificates::read(&replaced)?)?;
             }
             let subject = format!("nodes at {}", hosts.join(", "));
-            issue(&dir, &options, NODE, &subject, output, |ca, days| ca.node(&hosts, days))
+            issue(&dir, &options, NODE, &subject, output, |ca, days| ca.node(&hosts, days))?;
+            Ok(options.out.map_or(Ok(()), |out| certificates::copy_revocations(&dir, &out))?)
         }
+        Command::Revoke { dir, subject } => revoke::run(&dir, &subject, output),
         Command::Check { files } => check::run(&files, paths, output),
         Command::Client { dir, name, monitor: true, options } => {
             let (stem, subject) = (client_stem(&name), "metrics and health only");
@@ -131,9 +150,49 @@ pub(super) fn run(
         }
         Command::Client { dir, name, monitor: false, options } => {
             let (stem, subject) = (client_stem(&name), format!("user {name}"));
-            issue(&dir, &options, &stem, &subject, output, |ca, days| ca.client(&name, days))
+            issue(&dir, &options, &stem, &subject, output, |ca, days| ca.client(&name, days))?;
+            write_settings(&dir, options.out.as_deref(), &stem, addresses, output)
         }
     }
+}
+
+/// Writes the settings file for the certificate `stem`. A renewal keeps the one that is there,
+/// unless it names other `addresses`.
+fn write_settings(
+    dir: &Path,
+    out: Option<&Path>,
+    stem: &str,
+    addresses: Option<Vec<String>>,
+    output: &Output,
+) -> Result<(), CliError> {
+    let is_own = |out: &&Path| out.canonicalize().ok() != dir.canonicalize().ok();
+    let path = out.filter(is_own).map_or(dir.join(format!("{stem}.toml")), |it| it.join(FILE_NAME));
+    if path.exists() && addresses.is_none() {
+        return Ok(());
+    }
+    let addresses = addresses.or_else(|| addresses_of_nodes(dir));
+    output_file::write(&path, Settings::text(addresses.as_deref(), stem).as_bytes()).map_err(
+        |error| {
+            CliError::io(format!("cannot write {} ({error}); check the directory", path.display()))
+        },
+    )?;
+    let nodes = addresses.map_or("localhost".to_owned(), |addresses| addresses.join(","));
+    output.info(&format!(
+        "Wrote {}: settings for the nodes at {nodes}; for others, add --cluster",
+        path.display()
+    ));
+    Ok(())
+}
+
+/// The hosts of the nodes' certificate in `dir`, with the default port.
+fn addresses_of_nodes(dir: &Path) -> Option<Vec<String>> {
+    let hosts = hosts_of(&certificates::read(&certificate_path(dir, NODE)).ok()?).ok()?;
+    let remote = hosts.into_iter().filter(|host| !is_loopback(host) && !host.starts_with('*'));
+    let address = |host: String| match host.parse() {
+        Ok(ip) => SocketAddr::new(ip, 8001).to_string(),
+        Err(_) => format!("{host}:8001"),
+    };
+    Some(Vec::from_iter(remote.map(address))).filter(|addresses| !addresses.is_empty())
 }
 
 /// Signs one certificate with the CA in `dir`, and writes it as `stem`.
@@ -149,6 +208,7 @@ fn issue(
     let issued = sign(&Authority::load(&ca)?, options.lifetime.days)?;
     let out = options.out.as_deref().unwrap_or(dir);
     certificates::copy_ca(out, &ca.certificate)?;
+    certificates::record(dir, stem, &issued)?;
     certificates::write_pair(out, stem, &issued)?;
     report(out, stem, &issued, subject, output)
 }

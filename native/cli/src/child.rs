@@ -6,21 +6,29 @@ mod terminal;
 pub(super) use guard::{GUARD_NAME, guard};
 
 use super::error::CliError;
+use futures_util::FutureExt as _;
 use guard::Guard;
 use raft_kv_client::Lease;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use raft_kv_net::clock::since_boot;
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
+};
 use std::ffi::{OsStr, OsString};
 use std::future::poll_fn;
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{self, Command, ExitStatus};
 use std::task::Poll;
+use std::time::Duration;
 use terminal::Terminal;
 use tokio::signal::unix::{self, SignalKind};
 
 /// The signals that would otherwise end `raft-cli` before it has cleaned up.
 const HANDLED: [Signal; 6] =
     [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+
+/// How long a command without a lock has between SIGTERM and SIGKILL.
+const GRACE: Duration = Duration::from_secs(10);
 
 /// Receives a set of signals.
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
@@ -36,6 +44,11 @@ impl Signals {
         streams.collect::<Result<_, _>>().map(Self)
     }
 
+    /// Returns a signal that [asks to stop](asks_to_stop) if one has arrived, and drops the others.
+    pub(super) fn take_stop(&mut self) -> Option<Signal> {
+        std::iter::from_fn(|| self.next().now_or_never()).find(|signal| asks_to_stop(*signal))
+    }
+
     /// Waits for a signal. Cancel safe.
     pub(super) async fn next(&mut self) -> Signal {
         poll_fn(|context| {
@@ -49,6 +62,11 @@ impl Signals {
     }
 }
 
+/// Whether a service ends after this signal. It may reload its settings after the others.
+pub(super) fn asks_to_stop(signal: Signal) -> bool {
+    [Signal::INT, Signal::TERM, Signal::QUIT].contains(&signal)
+}
+
 fn listen(signal: Signal) -> Result<unix::Signal, CliError> {
     unix::signal(SignalKind::from_raw(signal.as_raw())).map_err(|error| {
         let message = format!("cannot handle signals ({error}); check the process's limits");
@@ -56,10 +74,11 @@ fn listen(signal: Signal) -> Result<unix::Signal, CliError> {
     })
 }
 
-/// A child process that runs, with its descendants, only for as long as a lease lasts.
+/// A child process that runs, with its descendants, only for as long as `raft-cli` does, and any
+/// lease lasts.
 pub(super) struct Child {
     process: process::Child,
-    lease: Lease,
+    lease: Option<Lease>,
     guard: Guard,
     /// Signalled when the process ends or is stopped.
     changes: unix::Signal,
@@ -77,19 +96,23 @@ pub(super) enum Event {
 
 impl Child {
     /// Starts `command` in its own process group, and shares the controlling terminal with it.
-    pub(super) fn spawn(mut command: Command, lease: Lease) -> Result<Self, CliError> {
+    pub(super) fn spawn(mut command: Command, lease: Option<Lease>) -> Result<Self, CliError> {
         let (changes, device) = (listen(Signal::CHILD)?, terminal::open_device());
         let job_signals = Signals::of(if device.is_some() { &terminal::SIGNALS } else { &[] })?;
         command.process_group(0);
         // The lease counts as lost a fifth of its time early; half of that is the grace.
-        let mut guard = Guard::spawn(&mut command, lease.id(), lease.ttl() / 10).map_err(|error| {
+        let (marker, grace) = match &lease {
+            Some(lease) => (format!("RAFT_LOCK_{:X}", lease.id().0), lease.ttl() / 10),
+            None => (format!("RAFT_CHILD_{}_{}", process::id(), since_boot().as_micros()), GRACE),
+        };
+        let mut guard = Guard::spawn(&mut command, marker, grace).map_err(|error| {
             let message = format!(
                 "cannot start the process that guards the command ({error}); check the process's \
                  limits, and that the file of raft-cli still exists"
             );
             CliError::Other { code: "io", message, exit_code: 1 }
         })?;
-        guard.extend(|| lease.time_left());
+        lease.iter().for_each(|lease| guard.extend(|| lease.time_left()));
         let process = command.spawn().map_err(|error| cannot_run(command.get_program(), &error))?;
         guard.on_started(Pid::from_child(&process));
         let terminal = device.map(|device| Terminal::share(device, Pid::from_child(&process)));
@@ -117,7 +140,7 @@ impl Child {
             }
             tokio::select! {
                 _ = self.changes.recv() => {}
-                () = self.lease.changed() => self.guard.extend(|| self.lease.time_left()),
+                Some(lease) = renewed(self.lease.as_mut()) => self.guard.extend(|| lease.time_left()),
                 signal = self.job_signals.next() => self.forward(signal),
             }
         }
@@ -166,6 +189,45 @@ impl Child {
         let status = waitid(WaitId::Pid(Pid::from_child(&self.process)), options).ok()??;
         Signal::from_named_raw(status.stopping_signal()?)
     }
+}
+
+async fn renewed(lease: Option<&mut Lease>) -> Option<&Lease> {
+    let lease = lease?;
+    lease.changed().await;
+    Some(lease)
+}
+
+/// Runs a short command in this process group. Returns its [`exit_code`], and the last of the
+/// `signals` that has arrived meanwhile. SIGTERM is passed on; a terminal sends the others to both.
+pub(super) async fn run(
+    mut command: Command,
+    signals: &mut Signals,
+) -> Result<(u8, Option<Signal>), CliError> {
+    let (mut changes, mut last) = (listen(Signal::CHILD)?, None);
+    let mut process = command.spawn().map_err(|error| cannot_run(command.get_program(), &error))?;
+    loop {
+        let status =
+            process.try_wait().map_err(|error| cannot_run(command.get_program(), &error))?;
+        if let Some(status) = status {
+            return Ok((exit_code(status), last));
+        }
+        tokio::select! {
+            _ = changes.recv() => {}
+            signal = signals.next() => {
+                last = Some(signal);
+                if signal == Signal::TERM {
+                    let _ = kill_process(Pid::from_child(&process), signal);
+                }
+            }
+        }
+    }
+}
+
+/// Builds the command that runs a line of the user's in the shell.
+pub(super) fn shell(script: &OsStr) -> Command {
+    let mut command = Command::new("/bin/sh");
+    command.arg("-c").arg(script);
+    command
 }
 
 /// Builds the command for the arguments after `--`, or returns `None` if there are none.

@@ -26,6 +26,37 @@ impl CliError {
         Self::Other { code: "invalid", message: message.into(), exit_code: EXIT_USAGE }
     }
 
+    /// The error for a file or a process that the system does not let the command use.
+    pub(super) fn io(message: String) -> Self {
+        Self::Other { code: "io", message, exit_code: super::shared::EXIT_OTHER }
+    }
+
+    /// The error for keys that are not as the command needs them.
+    pub(super) fn conflict(message: String) -> Self {
+        Self::reworded(&Error::ConditionFailed { revision: None }.into(), message)
+    }
+
+    /// The text of the error, for a command that goes on after it.
+    pub(super) fn message(&self) -> String {
+        match self {
+            Self::Request(failure) => failure.to_string(),
+            Self::Output(error) => error.to_string(),
+            Self::Exit(code) => format!("the command has exited with {code}"),
+            Self::Other { message, .. } => message.clone(),
+        }
+    }
+
+    /// The same error, with more in its message.
+    pub(super) fn map_message(self, change: impl FnOnce(String) -> String) -> Self {
+        match self {
+            Self::Request(failure) => Self::reworded(&failure, change(failure.to_string())),
+            Self::Other { code, message, exit_code } => {
+                Self::Other { code, message: change(message), exit_code }
+            }
+            other => other,
+        }
+    }
+
     /// The refusal to leave writes behind without `--discard-newer`.
     pub(super) fn newer_data(message: String) -> Self {
         Self::Other { code: "newer_data", message, exit_code: super::shared::EXIT_IDENTITY }

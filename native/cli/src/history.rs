@@ -1,5 +1,6 @@
 //! `raft-cli history` and `diff`: what has changed, who changed it, and when.
 
+use super::difference::ValueArgs;
 use super::error::CliError;
 use super::output::{Output, escape, event_name, print, warn};
 use super::past::{Past, READING, SourceArgs, starts_at};
@@ -9,8 +10,6 @@ use clap::{ArgGroup, Args};
 use raft_kv_admin::history::{Row, Rows, detail, revisions};
 use raft_kv_admin::kubernetes;
 use raft_kv_admin::plan::{Filter, Selection, Step};
-use raft_kv_admin::value::Value;
-use raft_kv_admin::value::diff::{self, Mark};
 use raft_kv_backup::Progress;
 use raft_kv_client::{Author, Client, ClientError, Error, Item, KeyRange, Stamp};
 use raft_kv_net::clock::format_time;
@@ -92,16 +91,6 @@ pub(super) struct StateArgs {
     pub(super) source: SourceArgs,
 }
 
-#[derive(Args, Clone, Copy, Debug)]
-struct ValueArgs {
-    /// Omit the values
-    #[arg(long)]
-    keys_only: bool,
-    /// Do not mask secrets
-    #[arg(long)]
-    reveal: bool,
-}
-
 #[derive(Args, Debug)]
 pub(super) struct HistoryArgs {
     /// The key [default: a summary for all keys]
@@ -164,12 +153,6 @@ impl StateArgs {
         }
         let advice = "for the keys that start with it, add --prefix";
         Err(CliError::usage(format!("no key named {key} has changed; {advice}")))
-    }
-}
-
-impl ValueArgs {
-    fn of(self, item: &Item) -> Value<'_> {
-        Value::of(item).reveal_if(self.reveal)
     }
 }
 
@@ -462,24 +445,8 @@ fn print_difference(mut step: Step, values: ValueArgs, output: &Output) -> io::R
             "key": key_as_json(key), "old": old, "new": new, "change": change, "last_change": last,
         }));
     }
-    let sides = [(Mark::Removed, old), (Mark::Added, new)].into_iter();
-    let sides =
-        sides.filter_map(|(mark, it)| Some((mark, it.as_ref().filter(|_| !values.keys_only)?)));
-    let mut rows = match Vec::from_iter(sides.clone())[..] {
-        [(_, old), (_, new)] => diff::rows(values.of(old), values.of(new), None),
-        [(mark, item)] if values.reveal => vec![(mark, values.of(item).on_one_line())],
-        [(mark, item)] => vec![(mark, detail(values.of(item), None))],
-        _ => Vec::new(),
-    };
-    rows.extend(sides.filter_map(|(mark, item)| Some((mark, format!("(lease {})", item.lease?)))));
-    print(|out| {
-        writeln!(out, "{change}\t{}{}", escape(key), last_change(&step))?;
-        rows.iter().try_for_each(|(mark, line)| match mark {
-            Mark::Removed => writeln!(out, "  - {line}"),
-            Mark::Added => writeln!(out, "  + {line}"),
-            Mark::Context | Mark::Note => writeln!(out, "    {line}"),
-        })
-    })
+    let diff = values.diff(old.as_ref(), new.as_ref());
+    print(|out| writeln!(out, "{change}\t{}{}{diff}", escape(key), last_change(&step)))
 }
 
 pub(super) fn key_as_json(key: &Bytes) -> Json {

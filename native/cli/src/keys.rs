@@ -1,10 +1,13 @@
-//! `raft-cli set`, `get`, `delete` and `compact`.
+//! `raft-cli set`, `get`, `list`, `delete` and `compact`.
 
 use super::error::CliError;
 use super::output::{Output, count_keys, escape, warn};
-use raft_kv_client::{Client, ClientError, Deleted, Scan, Written};
+use raft_kv_backup::Progress;
+use raft_kv_client::{Client, ClientError, Deleted, Item, Scan, Written};
 use raft_kv_protocol::api::{Condition, KeyRange, Put, Range, Write};
 use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::client::Pages;
+use raft_kv_protocol::config::Limits;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Revision;
 use raft_kv_protocol::request::{Consistency, Reply, Request};
@@ -66,6 +69,32 @@ pub(super) async fn suggest_prefix(
         let key = escape(key);
         warn(&format!("this means only the key {key} itself; for the keys under it, add --prefix"));
     }
+}
+
+pub(super) async fn list(client: &Client, mut scan: Scan, output: &Output) -> Result<(), CliError> {
+    while let Some(items) = scan.next_page(client).await? {
+        output.page(&items)?;
+    }
+    Ok(())
+}
+
+/// Reads all keys under `prefix` at one revision, and shows the progress.
+pub(super) async fn list_all(
+    client: &Client,
+    prefix: &Bytes,
+    revision: Option<Revision>,
+    progress: &Progress,
+) -> Result<(Vec<Item>, Revision), ClientError> {
+    let range = Range { revision, ..Range::new(KeyRange::Prefix(prefix.clone())) };
+    let mut pages = Pages::new(range, &Limits::default()).expect("it is in key order");
+    let (mut items, mut current) = (Vec::new(), Revision(0));
+    while let Some(read) = pages.next_read() {
+        let page = pages.on_page(client.range(read).await?);
+        current = page.revision;
+        items.extend(page.items);
+        progress.items("Reading keys", items.len() as u64, page.count);
+    }
+    Ok((items, revision.unwrap_or(current)))
 }
 
 pub(super) async fn get(

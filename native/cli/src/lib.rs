@@ -14,6 +14,7 @@
 #![warn(missing_docs)]
 
 mod alarm;
+mod apply;
 mod args;
 mod auth;
 mod backup;
@@ -22,9 +23,15 @@ mod bundle;
 mod certs;
 mod child;
 mod connect;
+mod difference;
 mod doctor;
+mod document;
+mod edit;
 mod error;
 mod events;
+mod exec;
+mod export;
+mod folders;
 mod furthest;
 mod history;
 mod import;
@@ -34,13 +41,18 @@ mod lease;
 pub mod load;
 mod lock;
 mod member;
+mod mirror;
+mod outage;
 mod output;
 mod output_file;
 mod past;
 mod purge;
 mod question;
+mod register;
+mod render;
 mod restore;
 mod restore_args;
+mod settings;
 pub mod shared;
 mod status;
 mod survey;
@@ -57,7 +69,7 @@ use args::{Cli, Command, ConditionArgs, Parsed};
 use clap::CommandFactory as _;
 use error::CliError;
 use output::Output;
-use raft_kv_client::{Client, ConnectOptions, Scan};
+use raft_kv_client::{Bytes, Client, ConnectOptions, Scan};
 pub use raft_kv_net::page::Page;
 use raft_kv_protocol::api::{Condition, KeyRange, Put, Write};
 use raft_kv_protocol::id::Revision;
@@ -131,18 +143,39 @@ pub fn main(command_line: Vec<OsString>, page: Page) -> ExitCode {
     }
 }
 
-async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
-    let options = match cli.command {
-        // These contact no node, and the files that the environment names may not exist yet.
+async fn run(mut cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
+    // These contact no node, and the files that the environment names may not exist yet.
+    let is_offline = matches!(
+        cli.command,
         Command::Certs(_)
-        | Command::Completions { .. }
-        | Command::Man { .. }
-        | Command::ImportEtcd(_) => ConnectOptions::default(),
-        _ => ConnectOptions { login: cli.connect.login()?, ..cli.connect.options(&cli.cluster)? },
-    };
-    let client =
-        Client::new(cli.cluster.addresses.clone(), cli.timeout).with_options(options.clone());
-    let survey = || Survey::open(&cli.cluster.addresses, &options, cli.timeout);
+            | Command::Completions { .. }
+            | Command::Man { .. }
+            | Command::ImportEtcd(_)
+    );
+    if is_offline {
+        return dispatch(cli, ConnectOptions::default(), page, output).await;
+    }
+    cli.cluster = cli.connect.complete(cli.cluster)?;
+    let (login, is_node) = (cli.connect.login()?, cli.connect.is_node());
+    let options = cli.connect.options(&cli.cluster.clone().unwrap_or_default())?;
+    match dispatch(cli, ConnectOptions { login, ..options }, page, output).await {
+        Err(CliError::Request(error)) if is_node && lease::is_denied(&error) => {
+            let advice = format!("give the --certs-dir of a user or, {}", settings::USE_NODE);
+            Err(CliError::reworded(&error, format!("permission denied; {advice}")))
+        }
+        result => result,
+    }
+}
+
+async fn dispatch(
+    cli: Cli,
+    options: ConnectOptions,
+    page: Page,
+    output: &Output,
+) -> Result<(), CliError> {
+    let cluster = cli.cluster.clone().unwrap_or_default();
+    let client = Client::new(cluster.addresses.clone(), cli.timeout).with_options(options.clone());
+    let survey = || Survey::open(&cluster.addresses, &options, cli.timeout);
     match cli.command {
         Command::Set { key, value, stdin, ttl, lease, condition } => {
             let (key, condition) = (bytes(key), condition.into_condition());
@@ -168,16 +201,23 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
             let range = if prefix || all { KeyRange::Prefix(key) } else { KeyRange::Key(key) };
             keys::delete(&client, range, dry_run, output).await
         }
-        Command::Get { key: prefix, prefix: true, limit, keys_only, revision, local }
-        | Command::List { prefix, limit, keys_only, revision, local, .. } => {
-            let mut scan = Scan::new(KeyRange::Prefix(bytes(prefix)));
-            (scan.limit, scan.keys_only) = (limit.unwrap_or(u64::MAX), keys_only);
-            (scan.revision, scan.consistency) = (revision, consistency(local));
-            while let Some(items) = scan.next_page(&client).await? {
-                output.page(&items)?;
-            }
-            Ok(())
+        Command::Get { key, prefix: true, limit, keys_only, revision, local } => {
+            keys::list(&client, scan(&bytes(key), limit, keys_only, revision, local), output).await
         }
+        Command::List { prefix, limit, keys_only, revision, local, folders, .. } => {
+            let prefix = bytes(prefix);
+            let scan = scan(&prefix, limit, keys_only, revision, local);
+            if folders {
+                return folders::run(prefix, scan, &client, output).await;
+            }
+            keys::list(&client, scan, output).await
+        }
+        Command::Apply(args) => apply::run(args, &client, output).await,
+        Command::Export(args) => export::run(args, &client, output).await,
+        Command::Edit { key } => edit::run(bytes(key), &client, output).await,
+        Command::Render(args) => render::run(args, &client, output).await,
+        Command::Exec(args) => exec::run(args, &client, output).await,
+        Command::Register(args) => register::run(args, &client, output).await,
         Command::History(args) => history::history(args, &client, output).await,
         Command::Diff(args) => history::diff(args, &client, output).await,
         Command::Undo(args) => undo::undo(args, &client, output).await,
@@ -188,7 +228,7 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         Command::Backup(args) => {
             backup::run(
                 args,
-                &cli.cluster.addresses,
+                &cluster.addresses,
                 &client,
                 &cli.connect.paths(),
                 cli.timeout,
@@ -209,30 +249,32 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         }
         Command::Alarm(command) => alarm::run(command, &client, output).await,
         Command::Top(args) => top::run(&args, survey().await?, output).await,
-        Command::Doctor => doctor::run(&cli.cluster.addresses, &options, cli.timeout, output).await,
+        Command::Doctor => doctor::run(&cluster.addresses, &options, cli.timeout, output).await,
         Command::Bundle { file } => bundle::run(&file, survey().await?, cli.timeout, output).await,
         Command::Ui(args) => {
             survey().await?.require_response()?;
             ui::run(args, page, &client, output).await
         }
         Command::Init { empty } => {
-            init::run(&cli.cluster.addresses, &options, cli.timeout, empty, output).await
+            init::run(&cluster.addresses, &options, cli.timeout, empty, output).await
         }
         Command::Restore(args) => {
-            restore::run(args, &cli.cluster.addresses, &options, cli.timeout, output).await
+            restore::run(args, &cluster.addresses, &options, cli.timeout, output).await
         }
         Command::Upgrade(command) => upgrade::run(command, survey().await?, &client, output).await,
         Command::Member(command) => {
-            member::run(command, &cli.cluster.addresses, &client, cli.timeout, output).await
+            member::run(command, &cluster.addresses, &client, cli.timeout, output).await
         }
         Command::Transfer { id } => member::transfer(id, &client, output).await,
-        Command::Events { all } => events::run(&cli.cluster.addresses, &options, all, output).await,
+        Command::Events { all } => events::run(&cluster.addresses, &options, all, output).await,
         Command::User(command) => auth::user(command, &client, output).await,
         Command::Role(command) => auth::role(command, &client, output).await,
         Command::Auth(command) => auth::auth(command, &client, output).await,
-        Command::Certs(command) => certs::run(command, &cli.connect.paths(), output),
+        Command::Certs(command) => {
+            certs::run(command, cli.cluster.map(|it| it.addresses), &cli.connect.paths(), output)
+        }
         Command::Bench(load) => {
-            bench::run(load, &cli.cluster.addresses, &options, cli.timeout, output).await
+            bench::run(load, &cluster.addresses, &options, cli.timeout, output).await
         }
         Command::Completions { shell } => {
             let mut script = Vec::new();
@@ -242,6 +284,19 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         Command::Man { dir } => write_manual(Cli::command(), &dir)
             .map_err(|message| CliError::Other { code: "io", message, exit_code: EXIT_OTHER }),
     }
+}
+
+fn scan(
+    prefix: &Bytes,
+    limit: Option<u64>,
+    keys_only: bool,
+    at: Option<Revision>,
+    local: bool,
+) -> Scan {
+    let mut scan = Scan::new(KeyRange::Prefix(prefix.clone()));
+    (scan.limit, scan.keys_only) = (limit.unwrap_or(u64::MAX), keys_only);
+    (scan.revision, scan.consistency) = (at, consistency(local));
+    scan
 }
 
 fn consistency(local: bool) -> Consistency {

@@ -1,27 +1,35 @@
 //! `raft-cli lock` and `elect`: hold a lock or a leadership, usually while a command runs.
 
+mod holder;
+
 use super::child::{self, Child, Event, Signals, killed_by};
 use super::error::CliError;
-use super::output::{Output, escape};
-use super::values::{bytes, ttl};
+use super::output::{Output, escape, warn};
+use super::values::{bytes, name, ttl};
 use clap::Args;
-use clap::builder::{OsStringValueParser, TypedValueParser};
-use raft_kv_client::{Client, ClientError, Lease};
+use raft_kv_admin::typed;
+use raft_kv_client::{Client, ClientError, Lease, Lock};
+use raft_kv_net::clock::{format_time, wall_time};
+use raft_kv_protocol::api::TTL_MAX;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::request::Request;
+use raft_kv_protocol::time::UnixTime;
 use serde_json::json;
 use std::ffi::OsString;
+use std::pin::pin;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 
 pub(super) const LOCK_EXAMPLES: &str = "\
 Examples:
   raft-cli lock backup -- ./backup.sh
-  raft-cli lock deploy --ttl 60 -- sh -c 'deploy --token $RAFT_FENCING_TOKEN'
+  raft-cli lock deploy --ttl 60 -- sh -c './deploy --token $RAFT_FENCING_TOKEN'
+  raft-cli lock nightly --wait 0 --hold 5m -- ./job      from cron: runs on one of the hosts
   raft-cli lock maintenance           hold the lock until Ctrl-C
 Waits for the lock, runs COMMAND, releases the lock, and exits with COMMAND's exit code. Signals are
-forwarded to COMMAND. The lock also excludes `etcdctl lock`.
+forwarded to COMMAND. The lock also excludes `etcdctl lock`. Exits with 4 if --wait has passed.
 If the lock is lost, or raft-cli is killed or frozen, COMMAND and its children get SIGTERM, and
 SIGKILL a tenth of --ttl later. So do the jobs that COMMAND leaves in the background. A frozen
 machine can stop nothing, so let the protected resource check RAFT_FENCING_TOKEN, which is higher
@@ -41,7 +49,27 @@ pub(super) struct LockArgs {
     #[arg(value_parser = name())]
     name: Bytes,
     #[command(flatten)]
+    times: Times,
+    #[command(flatten)]
     holder: Holder,
+}
+
+#[derive(Args, Clone, Copy, Debug, Default)]
+struct Times {
+    /// Give up if the lock is not free within this time; 0 tries once [default: no limit; with
+    /// --hold, 0]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    wait: Option<Duration>,
+    /// Keep the lock taken until this long after it was acquired, even if COMMAND ends sooner.
+    /// raft-cli still exits at once
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "command")]
+    hold: Option<Duration>,
+}
+
+/// Parses a duration. A bare number is in seconds.
+fn duration(text: &str) -> Result<Duration, String> {
+    let duration = typed::duration_in("s", text)?;
+    if duration.as_secs() < TTL_MAX { Ok(duration) } else { Err("it is too long".to_owned()) }
 }
 
 #[derive(Args, Debug)]
@@ -69,14 +97,8 @@ struct Holder {
     command: Vec<OsString>,
 }
 
-/// Parses the name of a lock. An empty one is most likely an unset shell variable.
-fn name() -> impl TypedValueParser<Value = Bytes> {
-    let parse = |name| Some(bytes(name)).filter(|name| !name.is_empty()).ok_or("expected a name");
-    OsStringValueParser::new().try_map(parse)
-}
-
 pub(super) async fn lock(args: LockArgs, client: &Client, output: &Output) -> Result<(), CliError> {
-    contend(args.name, None, args.holder, client, output).await
+    contend(args.name, None, args.times, args.holder, client, output).await
 }
 
 pub(super) async fn elect(
@@ -85,7 +107,8 @@ pub(super) async fn elect(
     output: &Output,
 ) -> Result<(), CliError> {
     if !args.observe {
-        return contend(args.name, args.value.map(bytes), args.holder, client, output).await;
+        let value = args.value.map(bytes);
+        return contend(args.name, value, Times::default(), args.holder, client, output).await;
     }
     // An observer alone would wait forever for an unreachable cluster.
     client.revision().await?;
@@ -110,12 +133,13 @@ const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 async fn contend(
     name: Bytes,
     value: Option<Bytes>,
+    times: Times,
     holder: Holder,
     client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
     let lease = client.lease(holder.ttl).await?;
-    let result = hold(name, value, &holder.command, &lease, client, output).await;
+    let result = hold(name, value, times, &holder.command, &lease, client, output).await;
     if matches!(result, Err(CliError::Other { code: LOST, .. }))
         && let Ok(Err(ClientError::Api(error @ (Error::Denied { .. } | Error::Auth { .. })))) =
             timeout(REASON_TIMEOUT, client.request(Request::Status)).await
@@ -132,9 +156,67 @@ async fn contend(
     result
 }
 
+/// Waits for the lock, and says for whom.
+async fn acquire(
+    name: &Bytes,
+    value: Option<Bytes>,
+    wait: Option<Duration>,
+    lease: &Lease,
+    client: &Client,
+    output: &Output,
+) -> Result<Lock, CliError> {
+    let goal = format!("{} {}", if value.is_some() { "election" } else { "lock" }, escape(name));
+    let (is_lock, is_queued, mut has_waited) = (value.is_none(), Notify::new(), false);
+    let value = value.unwrap_or_else(|| holder::own_value().into());
+    let mut time_is_up = pin!(sleep(wait.unwrap_or(Duration::MAX)));
+    let give_up = async {
+        is_queued.notified().await;
+        has_waited = true;
+        if wait != Some(Duration::ZERO) {
+            let holder = holder::describe(name, client).await;
+            output.info(&format!("Waiting for {goal}, which is held by {holder}"));
+        }
+        time_is_up.as_mut().await;
+        holder::describe(name, client).await
+    };
+    let campaign =
+        client.campaign_with_progress(name.clone(), value, lease, |_| is_queued.notify_one());
+    let lock = tokio::select! {
+        biased;
+        lock = campaign => match lock {
+            Err(ClientError::Api(Error::LeaseNotFound | Error::NotFound)) => {
+                return Err(lost("while waiting"));
+            }
+            lock => lock?,
+        },
+        holder = give_up => {
+            let message = format!("{goal} is held by {holder}; try again later, or raise --wait");
+            return Err(CliError::conflict(message));
+        }
+    };
+    if is_lock && has_waited {
+        // This only corrects the time that waiters are told. A loss of the lock is noticed anyway.
+        let _ = lock.proclaim(holder::own_value(), lease.id()).await;
+    }
+    if lease.is_lost() { Err(lost("while waiting")) } else { Ok(lock) }
+}
+
+/// Leaves the lock to a lease that nobody renews, so that it stays taken for the time `left`.
+async fn leave_taken(
+    lock: &Lock,
+    held_by: &str,
+    left: Duration,
+    client: &Client,
+) -> Result<(), ClientError> {
+    let lease = client.grant(left.as_secs() + 1).await?;
+    let until = format_time(UnixTime(wall_time().0 + lease.ttl * 1_000_000));
+    lock.proclaim(format!("{held_by}, with --hold until {until}"), lease.id).await
+}
+
 async fn hold(
     name: Bytes,
     value: Option<Bytes>,
+    times: Times,
     command: &[OsString],
     lease: &Lease,
     client: &Client,
@@ -142,20 +224,13 @@ async fn hold(
 ) -> Result<(), CliError> {
     let mut signals = Signals::install()?;
     let state = if value.is_some() { "elected" } else { "locked" };
-    let goal = format!("{} {}", if value.is_some() { "election" } else { "lock" }, escape(&name));
-    let on_wait = |ahead: &Bytes| {
-        output.info(&format!("Waiting for {goal}, queued behind the key {}", escape(ahead)));
-    };
-    let acquire = client.campaign_with_progress(name, value.unwrap_or_default(), lease, on_wait);
+    // A contender that waited for the end of the hold would run the job again.
+    let wait = times.wait.or(times.hold.map(|_| Duration::ZERO));
     let lock = tokio::select! {
-        lock = acquire => match lock {
-            Err(ClientError::Api(Error::LeaseNotFound | Error::NotFound)) => {
-                return Err(lost("while waiting"));
-            }
-            lock => lock?,
-        },
+        lock = acquire(&name, value, wait, lease, client, output) => lock?,
         signal = signals.next() => return Err(CliError::Exit(killed_by(signal.as_raw()))),
     };
+    let (held_by, acquired_at) = (holder::own_value(), Instant::now());
     let (key, token) = (escape(lock.key()), lock.token());
     let Some(mut command) = child::command(command) else {
         let value = json!({ "key": key, "lease": lease.id(), "fencing_token": token });
@@ -166,8 +241,8 @@ async fn hold(
         };
     };
     command.env("RAFT_FENCING_TOKEN", token.to_string());
-    let mut child = Child::spawn(command, lease.clone())?;
-    let mut is_lost = std::pin::pin!(lock.lost());
+    let mut child = Child::spawn(command, Some(lease.clone()))?;
+    let mut is_lost = pin!(lock.lost());
     let exit_code = loop {
         tokio::select! {
             // If both are ready, the command may have run without the lock.
@@ -183,6 +258,12 @@ async fn hold(
         }
     };
     child.stop().await;
+    if let Some(left) = times.hold.and_then(|hold| hold.checked_sub(acquired_at.elapsed()))
+        && exit_code.is_some()
+        && let Err(error) = leave_taken(&lock, &held_by, left, client).await
+    {
+        warn(&format!("cannot confirm --hold, so another host may run the command too: {error}"));
+    }
     Err(exit_code.map_or_else(|| lost("and the command was stopped"), CliError::Exit))
 }
 

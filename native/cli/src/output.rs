@@ -20,6 +20,7 @@ use std::sync::LazyLock;
 use unicode_width::UnicodeWidthStr as _;
 
 /// The output format, from `--json` and `--raw`.
+#[derive(Clone, Copy)]
 pub(super) struct Output {
     pub(super) json: bool,
     pub(super) raw: bool,

@@ -28,7 +28,7 @@ const PART_BYTES_MAX: usize = 256 << 20;
 const HEADING: &str = "Archive options";
 
 /// The flags that say where the history goes on.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub(super) struct SourceArgs {
     /// Read what the nodes no longer have from this archive [default: their --archive]
     #[arg(long, value_name = "URL", help_heading = HEADING)]

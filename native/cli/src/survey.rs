@@ -3,6 +3,8 @@
 //! Each member is tried on all its [`routes`] at once. None of this needs a quorum.
 
 use super::error::CliError;
+use super::lease::is_denied;
+use super::settings::USE_NODE;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -48,6 +50,8 @@ pub(super) struct Contact {
     pub(super) status: Status,
     /// Set by [`Survey::judge`].
     pub(super) diagnostics: Option<(Diagnostics, ClockOffset)>,
+    /// Whether the node has refused those, because the certificate names no user.
+    is_denied: bool,
 }
 
 /// One way to reach a node.
@@ -141,6 +145,11 @@ impl Survey {
             let Some(health) = state.as_ref().and_then(|it| Health::of(it, wall_time())) else {
                 return Health::unknown("Health unknown", "No member of a cluster has responded.");
             };
+            let mut contacts = self.nodes.iter().filter_map(|node| node.result.as_ref().ok());
+            if health.level == Level::Unknown && contacts.any(|contact| contact.is_denied) {
+                let text = format!("The certificate names no user; add that user, or {USE_NODE}.");
+                return Health::unknown("Health unknown", &text);
+            }
             if is_late || health.level == Level::Critical || state.is_some_and(|it| it.is_settled) {
                 return health;
             }
@@ -176,7 +185,9 @@ impl Node {
 
 impl Contact {
     async fn diagnose(&mut self) {
-        self.diagnostics = self.monitor.diagnostics().await.ok();
+        let diagnostics = self.monitor.diagnostics().await;
+        self.is_denied = diagnostics.as_ref().is_err_and(is_denied);
+        self.diagnostics = diagnostics.ok();
     }
 }
 
@@ -199,7 +210,12 @@ async fn attempt(
     }
     let contact = async {
         let mut monitor = Monitor::open(&address, relay_to, options, timeout).await?;
-        Ok(Contact { status: monitor.status().await?, monitor, diagnostics: None })
+        Ok(Contact {
+            status: monitor.status().await?,
+            monitor,
+            diagnostics: None,
+            is_denied: false,
+        })
     };
     let result = contact.await;
     (route, address, result)

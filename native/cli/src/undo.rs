@@ -6,9 +6,10 @@ mod file;
 use super::error::CliError;
 use super::history::{FilterArgs, StateArgs, advise_narrowing, key_as_json, last_change};
 use super::output::{Output, count_keys, escape, remark, warn};
+use super::output_file::state_dir;
 use super::past::{Past, SourceArgs, refusal, respond};
-use super::question::ask;
-use super::shared::{EXIT_IDENTITY, EXIT_OTHER, parse_time, time_and_age};
+use super::question::confirm;
+use super::shared::{EXIT_IDENTITY, parse_time, time_and_age};
 use super::values;
 use clap::Args;
 use execution::Execution;
@@ -224,7 +225,7 @@ impl<'a> Run<'a> {
         let cluster = self.status.configuration.cluster_incarnation;
         let limits = self.status.txn_limits;
         let PlanArgs { leased, conflicting_services, .. } = self.args;
-        let dir = self.args.plan_dir.clone().unwrap_or_else(file::default_dir);
+        let dir = self.args.plan_dir.clone().unwrap_or_else(state_dir);
         let path = file::path(&dir, cluster, (command, leased, conflicting_services));
         if let Some(plan) = PlanFile::find(&path, limits)? {
             warn(&format!(
@@ -310,7 +311,7 @@ impl<'a> Run<'a> {
         }
         if plan.preview.writes() > 0 {
             if !self.args.yes {
-                confirm()?;
+                confirm(false)?;
             } else if plan.header.needs_safe_procedure && !self.args.controllers_stopped {
                 return Err(unsafe_without_procedure());
             }
@@ -406,20 +407,15 @@ impl<'a> Run<'a> {
         if advice.is_empty() {
             return Ok(());
         }
-        Err(incomplete(format!("{done}; {}", advice.join("; "))))
+        Err(CliError::conflict(format!("{done}; {}", advice.join("; "))))
     }
-}
-
-/// The error for a plan that has not brought back all its keys.
-fn incomplete(message: String) -> CliError {
-    CliError::reworded(&Error::ConditionFailed { revision: None }.into(), message)
 }
 
 fn unsafe_without_procedure() -> CliError {
     let message = "nothing was written, because Kubernetes' controllers may delete or replace \
                    these objects again; stop kube-controller-manager and the operators that manage \
                    them, and add --controllers-stopped, or leave out --yes to be asked";
-    incomplete(message.to_owned())
+    CliError::conflict(message.to_owned())
 }
 
 /// What to do about each kind of key that is not back.
@@ -462,12 +458,4 @@ fn check_cluster(header: &Header, status: &Status) -> Result<(), CliError> {
 fn line(step: &Step) -> String {
     let remark = step.skip.map_or_else(|| last_change(step), |reason| format!("\t{reason}"));
     format!("{}\t{}{remark}", step.action().name(), escape(&step.key))
-}
-
-fn confirm() -> Result<(), CliError> {
-    if ask("Write this?") {
-        return Ok(());
-    }
-    let message = "not confirmed, so nothing was written; answer y, or add --yes".to_owned();
-    Err(CliError::Other { code: "interrupted", message, exit_code: EXIT_OTHER })
 }

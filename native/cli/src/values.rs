@@ -2,14 +2,18 @@
 
 use super::error::CliError;
 use super::shared::{EXIT_OTHER, EXIT_USAGE};
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use raft_kv_admin::typed;
 use raft_kv_protocol::api::TTL_MAX;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::REQUEST_BYTES_CEILING;
 use raft_kv_protocol::id::{LeaseId, NodeId, Revision};
+use raft_kv_protocol::text::shell;
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::ffi::OsStringExt as _;
+use std::path::Path;
 use std::time::Duration;
 
 /// Parses a duration from 1 ms to 1 day. A bare number is in seconds.
@@ -59,6 +63,24 @@ pub(super) fn bytes(argument: OsString) -> Bytes {
     argument.into_vec().into()
 }
 
+/// Parses the name of a lock or a key. An empty one is most likely an unset shell variable.
+pub(super) fn name() -> impl TypedValueParser<Value = Bytes> {
+    let parse = |name| Some(bytes(name)).filter(|name| !name.is_empty()).ok_or("expected a name");
+    OsStringValueParser::new().try_map(parse)
+}
+
+/// Parses a prefix to which names are appended. `app` would also match `apple`.
+pub(super) fn folder() -> impl TypedValueParser<Value = Bytes> {
+    OsStringValueParser::new().try_map(|prefix| {
+        let prefix = bytes(prefix);
+        if prefix.last().is_none_or(u8::is_ascii_punctuation) {
+            return Ok(prefix);
+        }
+        let folder = shell::word([&prefix[..], b"/"].concat());
+        Err(format!("it does not end with a separator; write {folder}"))
+    })
+}
+
 /// Reads a value from standard input, exactly as it is.
 pub(super) fn read_value() -> Result<Bytes, CliError> {
     let mut bytes = Vec::new();
@@ -75,12 +97,23 @@ pub(super) fn read_text(bytes_max: usize) -> Result<String, CliError> {
     raft_kv_text::read(io::stdin(), bytes_max).map_err(unreadable)
 }
 
+/// Reads a file as text.
+pub(super) fn read_file(path: &Path, bytes_max: usize) -> Result<String, CliError> {
+    let text = File::open(path).and_then(|file| raft_kv_text::read(file, bytes_max));
+    text.map_err(|error| cannot_read(&path.to_string_lossy(), &error))
+}
+
 fn unreadable(error: io::Error) -> CliError {
+    cannot_read("standard input", &error)
+}
+
+fn cannot_read(source: &str, error: &io::Error) -> CliError {
     let (code, exit_code, advice) = match error.kind() {
         ErrorKind::FileTooLarge => ("too_large", 8, "send less data"),
         ErrorKind::InvalidData => ("invalid", EXIT_USAGE, "check the file"),
+        ErrorKind::NotFound => ("io", EXIT_OTHER, "check the path"),
         _ => ("io", EXIT_OTHER, "check the file or pipe"),
     };
-    let message = format!("cannot read standard input ({error}); {advice}");
+    let message = format!("cannot read {source} ({error}); {advice}");
     CliError::Other { code, message, exit_code }
 }

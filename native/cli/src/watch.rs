@@ -20,7 +20,9 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli watch name
   raft-cli watch user/ --prefix --from-revision 17
-  raft-cli watch config -- sh -c 'cat > app.conf && systemctl reload app'
+  raft-cli watch user/ --prefix -- sh -c 'logger -- \"$RAFT_EVENT $RAFT_KEY\"'
+A watch sees only changes. To keep a file equal to a key, use `render` instead:
+  raft-cli render config --value app.conf -- systemctl reload app
 Each line has a revision, PUT or DELETE, the key and the value, separated by tabs and escaped as in
 `list`. Runs until Ctrl-C, and resumes at another node without losing or repeating a change. Exits
 with 1 if the changes that it needs have been compacted.

@@ -4,6 +4,8 @@
 //! | File in a certificate directory | Contents |
 //! |---|---|
 //! | `ca.crt`, `ca.key` | The trusted CAs; the key that issues certificates |
+//! | `ca.crl` | The certificates that the CA has revoked |
+//! | `issued/` | A copy of each certificate that the CA has issued, so that it can revoke them |
 //! | `node.crt`, `node.key` | A node's certificate |
 //! | `client.USER.crt`, `client.USER.key` | A client's certificate |
 //! | `tls.crt`, `tls.key` | Either, under the names of a Kubernetes secret |
@@ -12,7 +14,9 @@
 mod write;
 
 #[cfg(feature = "issue")]
-pub use write::{copy_ca, create_ca, write_pair};
+pub use write::{
+    copy_ca, copy_revocations, create_ca, issued, record, write_pair, write_revocations,
+};
 
 use crate::tls::{KeyPairPem, NodeFiles, Pem, PemFiles, Policy, TlsError};
 use std::fs::{self, File};
@@ -48,6 +52,11 @@ pub fn key_path(dir: &Path, stem: &str) -> PathBuf {
     dir.join(format!("{stem}.key"))
 }
 
+/// The path of the revocation list in `dir`.
+pub fn revocations_path(dir: &Path) -> PathBuf {
+    dir.join(format!("{CA}.crl"))
+}
+
 /// Where to find certificates. A file that is named takes precedence over the directory's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificatePaths {
@@ -66,7 +75,7 @@ pub struct TlsOptions {
     pub paths: CertificatePaths,
     /// The certificate and key with which the node dials its peers, if not its own.
     pub dialing: Option<(PathBuf, PathBuf)>,
-    /// A file of certificate revocation lists.
+    /// A file of certificate revocation lists. The directory's `ca.crl` counts too.
     pub crl: Option<PathBuf>,
     /// Further restrictions.
     pub policy: Policy,
@@ -93,7 +102,10 @@ impl TlsOptions {
             TlsError("the node has no certificate; give --cert-file and --key-file".to_owned())
         })?;
         let dialing = self.dialing.as_ref().map(read_files).transpose()?;
-        Ok(NodeFiles { own, dialing, ca, crl: self.crl.as_deref().map(read).transpose()? })
+        let beside = self.paths.dir.as_deref().map(revocations_path).filter(|path| path.exists());
+        let crls =
+            self.crl.iter().chain(&beside).map(|path| read(path)).collect::<Result<_, _>>()?;
+        Ok(NodeFiles { own, dialing, ca, crls })
     }
 }
 

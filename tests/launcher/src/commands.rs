@@ -49,6 +49,8 @@ pub fn cli_command() -> Command {
     for name in ["CLUSTER", "CERTS_DIR", "CA_FILE", "CERT_FILE", "KEY_FILE", "USER", "PASSWORD"] {
         command.env_remove(format!("RAFT_{name}"));
     }
+    // The settings of whoever runs the tests must not apply.
+    command.env("RAFT_CONFIG", "/dev/null");
     command.env("RAFT_PLAN_DIR", binary("raft-cli").with_file_name("plans"));
     command
 }

@@ -1,11 +1,10 @@
-//! A second process that stops a lock's command, even if `raft-cli` has been killed or is frozen.
+//! A second process that stops a command, even if `raft-cli` has been killed or is frozen.
 //!
-//! `raft-cli` tells the guard through a pipe until when it holds the lock. The guard acts when that
-//! time passes, or when the pipe closes. It has a name and a process group of its own, so that a
-//! signal for `raft-cli` or for the command does not reach it.
+//! `raft-cli` tells the guard through a pipe until when it holds its lock, if it has one. The guard
+//! acts when that time passes, or when the pipe closes. It has a name and a process group of its
+//! own, so that a signal for `raft-cli` or for the command does not reach it.
 
 use raft_kv_net::clock::since_boot;
-use raft_kv_protocol::id::LeaseId;
 use rustix::process::{
     Pid, Signal, getpgid, kill_process, kill_process_group, test_kill_process_group,
 };
@@ -42,14 +41,13 @@ enum Message {
 pub(super) struct Guard(process::Child);
 
 impl Guard {
-    /// Starts the guard of `command`, which gets `grace` between SIGTERM and SIGKILL.
+    /// Starts the guard of `command`, which gets `grace` between SIGTERM and SIGKILL. Descendants
+    /// inherit the variable `marker`, also those that leave the process group.
     pub(super) fn spawn(
         command: &mut Command,
-        lease: LeaseId,
+        marker: String,
         grace: Duration,
     ) -> io::Result<Self> {
-        // Descendants inherit this, also those that leave the process group.
-        let marker = format!("RAFT_LOCK_{:X}", lease.0);
         command.env(&marker, "held");
         let mut guard = Command::new(env::current_exe()?);
         guard.arg0(GUARD_NAME).args([marker, grace.as_millis().to_string()]).process_group(0);

@@ -68,13 +68,6 @@ pub(super) struct PlanFile {
     saved: Option<File>,
 }
 
-/// The user's directory for state, by the XDG specification.
-pub(super) fn default_dir() -> PathBuf {
-    let chosen = std::env::var_os("XDG_STATE_HOME").filter(|it| !it.is_empty()).map(PathBuf::from);
-    let usual = || std::env::home_dir().unwrap_or_default().join(".local/state");
-    chosen.unwrap_or_else(usual).join("raft-kv")
-}
-
 /// Where the plan of `command` is kept.
 pub(super) fn path(dir: &Path, cluster: Incarnation, command: impl Hash) -> PathBuf {
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(command);

@@ -1,12 +1,13 @@
 //! Writes the certificates that `raft-cli certs` issues.
 
-use super::{CA, certificate_path, has_certificate, key_path};
+use super::{CA, certificate_path, has_certificate, key_path, read, revocations_path};
+use crate::clock::wall_time;
 use crate::tls::issue::Issued;
 use crate::tls::{Pem, TlsError};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Writes a new CA to `dir`.
 ///
@@ -42,21 +43,64 @@ pub fn copy_ca(dir: &Path, ca: &Pem) -> Result<(), TlsError> {
 /// # Errors
 /// The directory is not writable.
 pub fn write_pair(dir: &Path, stem: &str, issued: &Issued) -> Result<(), TlsError> {
-    let files = [
-        (key_path(dir, stem), &issued.key, KEY_MODE),
-        (certificate_path(dir, stem), &issued.certificate, CERTIFICATE_MODE),
-    ];
+    replace(&[
+        (&key_path(dir, stem), issued.key.as_bytes(), KEY_MODE),
+        (&certificate_path(dir, stem), issued.certificate.as_bytes(), CERTIFICATE_MODE),
+    ])
+}
+
+/// Writes or replaces the revocation list in `dir`.
+///
+/// # Errors
+/// The directory is not writable.
+pub fn write_revocations(dir: &Path, list: &[u8]) -> Result<(), TlsError> {
+    replace(&[(&revocations_path(dir), list, CERTIFICATE_MODE)])
+}
+
+/// Copies the revocation list of `dir` to `out`, if there is one.
+///
+/// # Errors
+/// The list is unreadable, or `out` is not writable.
+pub fn copy_revocations(dir: &Path, out: &Path) -> Result<(), TlsError> {
+    let list = revocations_path(dir);
+    if list.exists() { write_revocations(out, &read(&list)?.bytes) } else { Ok(()) }
+}
+
+/// Keeps a copy of a certificate named `stem` in the CA's `dir`.
+///
+/// # Errors
+/// The directory is not writable.
+pub fn record(dir: &Path, stem: &str, issued: &Issued) -> Result<(), TlsError> {
+    let path = certificate_path(&dir.join(ISSUED).join(stem), &wall_time().0.to_string());
+    create(&path, issued.certificate.as_bytes(), CERTIFICATE_MODE)
+}
+
+/// The certificates named `stem` that the CA's `dir` has, or has [recorded](record).
+///
+/// # Errors
+/// One of them is unreadable.
+pub fn issued(dir: &Path, stem: &str) -> Result<Vec<Pem>, TlsError> {
+    let recorded = fs::read_dir(dir.join(ISSUED).join(stem)).into_iter().flatten().flatten();
+    let paths = recorded.map(|entry| entry.path()).chain([certificate_path(dir, stem)]);
+    let is_certificate =
+        |path: &PathBuf| path.is_file() && path.extension() == Some("crt".as_ref());
+    paths.filter(is_certificate).map(|path| read(&path)).collect()
+}
+
+/// Writes all `files`, with their contents and modes, and only then puts them into place.
+fn replace(files: &[(&Path, &[u8], u32)]) -> Result<(), TlsError> {
     let temporary = |path: &Path| path.with_added_extension("tmp");
-    for (path, text, mode) in &files {
+    for (path, bytes, mode) in files {
         // An interrupted run may have left the file behind.
         let _ = fs::remove_file(temporary(path));
-        create(&temporary(path), text.as_bytes(), *mode)?;
+        create(&temporary(path), bytes, *mode)?;
     }
     files.iter().try_for_each(|(path, ..)| {
         fs::rename(temporary(path), path).map_err(|error| unwritable(path, &error))
     })
 }
 
+const ISSUED: &str = "issued";
 const KEY_MODE: u32 = 0o600;
 const CERTIFICATE_MODE: u32 = 0o644;
 

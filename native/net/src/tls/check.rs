@@ -36,7 +36,7 @@ pub fn check(ca: &Pem, certificate: &Pem, key: Option<Pem>) -> Result<Uses, TlsE
     let (authorities, roots) = ca.authorities()?;
     let chain = Vec::from_iter(certificate.certificates()?.into_iter().map(|(der, _)| der));
     let (leaf, intermediates, now) = (&chain[0], &chain[1..], UnixTime::now());
-    let trust = Trust::new(Some(roots.clone()), None, Policy::default())?;
+    let trust = Trust::new(Some(roots.clone()), &[], Policy::default())?;
     let as_client = trust.check_chain(leaf, intermediates, now);
     if as_client.is_err() && authorities.iter().any(|(der, _)| der == leaf) {
         return Ok(Uses::Authority);

@@ -5,13 +5,16 @@ use super::certificate::{
 };
 use super::error::TlsError;
 use super::pem::{KeyPairPem, Pem};
+use super::trust::revoked_serials;
 use crate::clock::wall_time;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::KeyUsagePurpose::{CrlSign, DigitalSignature, KeyCertSign};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
+    DnType, IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
 };
 use std::net::IpAddr;
+use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 /// The validity of a new CA.
@@ -129,6 +132,46 @@ impl Authority {
         params.distinguished_name.push(DnType::OrganizationalUnitName, MONITOR_UNIT);
         params.extended_key_usages = vec![ClientAuth];
         self.sign(params)
+    }
+
+    /// Returns a revocation list with the entries of an `earlier` one and the first certificate of
+    /// each of the `files`, and how many of those are new.
+    ///
+    /// # Errors
+    /// A file is malformed, or has the certificate of a CA.
+    pub fn revoke(
+        &self,
+        earlier: Option<&Pem>,
+        files: &[Pem],
+    ) -> Result<(String, usize), TlsError> {
+        let mut serials = earlier.map(revoked_serials).transpose()?.unwrap_or_default();
+        let before = serials.len();
+        for file in files {
+            let certificates = file.certificates()?;
+            let parsed = X509Certificate::from_der(&certificates[0].0).ok().map(|(_, it)| it);
+            let Some(certificate) = parsed.filter(|it| !it.is_ca()) else {
+                let source = &file.source;
+                return Err(TlsError(format!("{source} is a CA; remove it from ca.crt instead")));
+            };
+            serials.insert(certificate.serial.clone());
+        }
+        let entry = |serial: &BigUint| RevokedCertParams {
+            serial_number: serial.to_bytes_be().into(),
+            revocation_time: timestamp(now()),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: timestamp(now() - BACKDATE_SECONDS),
+            next_update: timestamp(now() + i64::from(CA_DAYS) * DAY_SECONDS),
+            // Entries are only ever added.
+            crl_number: (serials.len() as u64).into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let text = list.signed_by(&self.0).and_then(|list| list.pem()).map_err(failed)?;
+        Ok((text, serials.len() - before))
     }
 
     /// Issues a certificate with any subject, names, dates and extended key usages.

@@ -203,7 +203,7 @@ impl Loaded {
     fn new(files: &NodeFiles, policy: &Policy, audience: &Audience) -> Result<Self, TlsError> {
         let (authorities, roots) = files.ca.as_ref().map(Pem::authorities).transpose()?.unzip();
         let authorities = authorities.unwrap_or_default();
-        let trust = Arc::new(Trust::new(roots, files.crl.as_ref(), policy.clone())?);
+        let trust = Arc::new(Trust::new(roots, &files.crls, policy.clone())?);
         let dialer = match audience {
             Audience::Clients => None,
             Audience::Peers(address) => Some(dialer(files, &trust, address.as_deref())?),

@@ -38,7 +38,7 @@ pub struct NodeFiles {
     /// The trusted CAs. Without any, clients are not asked for a certificate.
     pub ca: Option<Pem>,
     /// Certificate revocation lists.
-    pub crl: Option<Pem>,
+    pub crls: Vec<Pem>,
 }
 
 /// All that the dialing side of a connection needs.

@@ -40,7 +40,7 @@ impl Trust {
     /// Without any `roots`, clients are not asked for a certificate.
     pub(super) fn new(
         roots: Option<Arc<RootCertStore>>,
-        lists: Option<&Pem>,
+        lists: &[Pem],
         policy: Policy,
     ) -> Result<Self, TlsError> {
         let verifier = match roots.clone() {
@@ -57,7 +57,8 @@ impl Trust {
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let roots = roots.unwrap_or_else(|| Arc::new(RootCertStore::empty()));
-        let revoked = lists.map(revoked_serials).transpose()?.unwrap_or_default();
+        let revoked: Vec<_> = lists.iter().map(revoked_serials).collect::<Result<_, _>>()?;
+        let revoked = revoked.into_iter().flatten().collect();
         Ok(Self { verifier, roots, revoked, policy })
     }
 
@@ -181,7 +182,7 @@ impl ExtendedKeyUsageValidator for ClientOrAnyUsage {
 ///
 /// As in etcd, a list's signature, issuer and dates are not checked. The operator has supplied the
 /// file, and it can only take access away. rustls would also reject lists of version 1.
-fn revoked_serials(file: &Pem) -> Result<BTreeSet<BigUint>, TlsError> {
+pub(super) fn revoked_serials(file: &Pem) -> Result<BTreeSet<BigUint>, TlsError> {
     let unusable = || {
         let problem = file.problem("is not a revocation list");
         TlsError(format!("{problem}; give a CRL in PEM or DER format"))

@@ -1,0 +1,93 @@
+//! TOML. A number or a date is taken from the text, so that it stays as it was written.
+
+use super::entry::{Entry, Unfit, malformed, twice};
+use super::json;
+use super::tree::{self, Kind, Node};
+use ::toml::Spanned;
+use ::toml::de::{DeTable, DeValue};
+use toml_writer::{ToTomlKey as _, ToTomlValue as _};
+
+pub(super) fn parse(text: &str) -> Result<Node, String> {
+    let (table, errors) = DeTable::parse_recoverable(text);
+    let root = Node::from(convert_table(table.into_inner(), text));
+    let Some(error) = errors.first() else { return Ok(root) };
+    let span = error.span().unwrap_or(0..0);
+    let name = text.get(span.clone()).unwrap_or_default().trim_matches(['"', '\'']);
+    let is_duplicate =
+        ["duplicate key", "cannot extend"].iter().any(|it| error.message().starts_with(it));
+    Err(match last_named(&root, name, span.start).filter(|_| is_duplicate) {
+        Some(first) => twice(name.as_bytes(), text, [first, span.start]),
+        None => malformed("TOML", text, span.start, error.message()),
+    })
+}
+
+/// Where the last key with this `name` before `end` is. The parser names only the second of two.
+fn last_named(node: &Node, name: &str, end: usize) -> Option<usize> {
+    let own = node.get(name).map(|it| it.offset).filter(|offset| *offset < end);
+    node.children().filter_map(|child| last_named(child, name, end)).chain(own).max()
+}
+
+fn convert_table(table: DeTable<'_>, text: &str) -> Kind {
+    let mut members = Vec::from_iter(table.into_iter().map(|(name, value)| {
+        let offset = name.span().start;
+        (name.into_inner().into_owned(), Node { offset, ..convert(value, text) })
+    }));
+    members.sort_by_key(|(_, node)| node.offset);
+    Kind::Map(members)
+}
+
+fn convert(value: Spanned<DeValue<'_>>, text: &str) -> Node {
+    let span = value.span();
+    let kind = match value.into_inner() {
+        DeValue::String(string) => Kind::Text(string.into_owned()),
+        DeValue::Array(list) => Kind::List(list.into_iter().map(|it| convert(it, text)).collect()),
+        DeValue::Table(table) => convert_table(table, text),
+        _ => Kind::bare(text.get(span.clone()).unwrap_or_default()),
+    };
+    Node { kind, offset: span.start }
+}
+
+pub(super) fn write(entries: &[Entry]) -> Result<String, Unfit> {
+    // Each leaf is the finished text of its value.
+    let root = tree::nest(entries, |entry| {
+        let value = entry.value_as_text()?;
+        let list = json::structure(value).and_then(|node| inline(&node));
+        Ok(Kind::Literal(list.unwrap_or_else(|| value.to_toml_value())))
+    })?;
+    let mut text = String::new();
+    write_table(&root, "", &mut text);
+    Ok(text)
+}
+
+/// Returns `None` if TOML cannot hold all that the node has.
+fn inline(node: &Node) -> Option<String> {
+    Some(match &node.kind {
+        Kind::Null | Kind::Binary(_) => return None,
+        Kind::Text(text) => text.to_toml_value(),
+        Kind::Literal(text) if text.contains(['.', 'e', 'E']) => text.clone(),
+        Kind::Literal(integer) => integer.parse::<i64>().ok().map(|_| integer.clone())?,
+        Kind::List(elements) => {
+            format!("[{}]", elements.iter().map(inline).collect::<Option<Vec<_>>>()?.join(", "))
+        }
+        Kind::Map(members) => {
+            let pair = |(name, node): &(String, Node)| {
+                Some(format!("{} = {}", name.to_toml_key(), inline(node)?))
+            };
+            format!("{{{}}}", members.iter().map(pair).collect::<Option<Vec<_>>>()?.join(", "))
+        }
+    })
+}
+
+fn write_table(table: &Node, path: &str, text: &mut String) {
+    let Kind::Map(members) = &table.kind else { return };
+    let mut header = Some(path).filter(|path| !path.is_empty());
+    for (name, node) in members {
+        if let Kind::Literal(value) = &node.kind {
+            text.extend(header.take().map(|path| format!("\n[{}]\n", &path[1..])));
+            text.extend([&*name.to_toml_key(), " = ", value, "\n"]);
+        }
+    }
+    for (name, node) in members.iter().filter(|(_, node)| matches!(node.kind, Kind::Map(_))) {
+        write_table(node, &format!("{path}.{}", name.to_toml_key()), text);
+    }
+}

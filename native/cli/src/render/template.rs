@@ -1,0 +1,150 @@
+//! Templates in Jinja's syntax. A missing key is an error, and a value is never escaped or run.
+
+use crate::error::CliError;
+use crate::mirror::Keys;
+use crate::output::escape;
+use crate::shared::{EXIT_OTHER, EXIT_USAGE};
+use crate::values::read_file;
+use minijinja::syntax::SyntaxConfig;
+use minijinja::value::{Enumerator, Object, Serde};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context};
+use raft_kv_client::Bytes;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+const BYTES_MAX: usize = 16 << 20;
+
+pub(super) struct Template {
+    environment: Environment<'static>,
+    name: String,
+}
+
+impl Template {
+    pub(super) fn read(path: &Path) -> Result<Self, CliError> {
+        Self::new(path.display().to_string(), read_file(path, BYTES_MAX)?)
+    }
+
+    fn new(name: String, source: String) -> Result<Self, CliError> {
+        let mut environment = Environment::new();
+        environment.set_undefined_behavior(UndefinedBehavior::Strict);
+        environment.set_auto_escape_callback(|_| AutoEscape::None);
+        environment
+            .set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
+        environment.add_filter("fromjson", from_json);
+        let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
+        environment.set_syntax(syntax.expect("the delimiters are the default ones"));
+        environment.add_template_owned(name.clone(), source).map_err(|error| {
+            let message = format!("{error}; correct the template");
+            CliError::Other { code: "template", message, exit_code: EXIT_USAGE }
+        })?;
+        Ok(Self { environment, name })
+    }
+
+    pub(super) fn render(&self, keys: &Keys, prefix: &[u8]) -> Result<String, CliError> {
+        let map = Arc::new(Map { keys: keys.clone(), missing: Mutex::default() });
+        let template = self.environment.get_template(&self.name).expect("it has been added");
+        let context = context! { keys => Value::from_dyn_object(map.clone()) };
+        template.render(context).map_err(|error| {
+            let missing = map.missing.lock().ok().and_then(|name| name.clone());
+            match missing.filter(|_| error.kind() == ErrorKind::UndefinedError) {
+                Some(name) => {
+                    let key = escape(&[prefix, &name].concat());
+                    let message = format!(
+                        "{error}, and there is no key {key}; set it, or use the filter default"
+                    );
+                    CliError::reworded(&raft_kv_client::Error::NotFound.into(), message)
+                }
+                None => {
+                    let message = format!("{error}; correct the keys or the template");
+                    CliError::Other { code: "template", message, exit_code: EXIT_OTHER }
+                }
+            }
+        })
+    }
+}
+
+/// The variable `keys`. It converts only the values that a template uses.
+#[derive(Debug)]
+struct Map {
+    keys: Keys,
+    /// The last name that was looked up in vain.
+    missing: Mutex<Option<Bytes>>,
+}
+
+impl Object for Map {
+    fn get_value(self: &Arc<Self>, name: &Value) -> Option<Value> {
+        let name = Bytes::from(name.as_str()?);
+        let value = self.keys.get(&name).map(|value| text(value, &name));
+        if let (None, Ok(mut missing)) = (&value, self.missing.lock()) {
+            *missing = Some(name);
+        }
+        value
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        Enumerator::Values(self.keys.keys().map(|name| text(name, name)).collect())
+    }
+}
+
+/// Bytes that are not text become a value that fails the template which uses it.
+fn text(bytes: &[u8], name: &[u8]) -> Value {
+    str::from_utf8(bytes).map(Value::from).unwrap_or_else(|_| {
+        Error::new(ErrorKind::InvalidOperation, format!("{} is not UTF-8", escape(name))).into()
+    })
+}
+
+/// Reads a list, which `apply` stores as JSON.
+fn from_json(text: &str) -> Result<Value, Error> {
+    let parsed: serde_json::Value = serde_json::from_str(text).map_err(|error| {
+        Error::new(ErrorKind::InvalidOperation, format!("the value is not JSON ({error})"))
+    })?;
+    Ok(Serde(parsed).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn render(source: &str) -> Result<String, String> {
+        let values: [(&str, &[u8]); 4] =
+            [("a", b"<{{ 1 }}>"), ("list", b"[1,\"x\"]"), ("web/1", b"h:80"), ("z", b"\xff")];
+        let keys = Arc::new(values.map(|(name, it)| (name.into(), it.to_vec().into())).into());
+        let template = Template::new("t.html".into(), source.into()).map_err(|it| it.message())?;
+        template.render(&keys, b"app/").map_err(|error| error.message())
+    }
+
+    #[test]
+    fn values_stay_text_and_the_last_line_break_stays() {
+        for (source, result) in [
+            ("{{ keys.a }}\n", "<{{ 1 }}>\n"),
+            ("{{ keys['list'] | fromjson | join(' ') }}", "1 x"),
+            ("{{ keys['b'] | default('d') }}{{ keys.get('b', 'e') }}", "de"),
+            ("{% for k in keys if k.startswith('web/') %}{{ keys[k] }}{% endfor %}", "h:80"),
+        ] {
+            assert_eq!(render(source).as_deref(), Ok(result));
+        }
+    }
+
+    #[test]
+    fn missing_or_binary_value_never_becomes_text() {
+        for use_of in [
+            "{{ keys[K] }}",
+            "{{ keys[K] | upper }}",
+            "{{ keys[K] | int }}",
+            "{{ keys[K] | tojson }}",
+            "{{ 'a' ~ keys[K] }}",
+            "{{ ['a', keys[K]] | join(',') }}",
+            "{% if keys[K] %}{% endif %}",
+            "{% if keys[K] == 'on' %}{% endif %}",
+        ] {
+            let missing = render(&use_of.replace('K', "'b'"));
+            assert!(
+                missing.as_ref().is_err_and(|it| it.contains("no key app/b")),
+                "{use_of}: {missing:?}"
+            );
+            let binary = render(&use_of.replace('K', "'z'"));
+            assert!(binary.as_ref().is_err_and(|it| it.contains("UTF-8")), "{use_of}: {binary:?}");
+        }
+        assert!(render("{% for k, v in keys.items() %}{{ v }}{% endfor %}").is_err());
+    }
+}

@@ -1,0 +1,146 @@
+//! `raft-cli render`, `exec`, `register`, `lock --wait` and `lease keep-alive`.
+
+use crate::configuration::{command, run, save};
+use crate::coordination::{ok, txn};
+use crate::harness::{Cluster, CommandOutput, Node, binary, wait_until};
+use rustix::process::Signal;
+use serde_json::json;
+use std::fs;
+use std::process::Command;
+
+fn spawn(cluster: &Cluster, line: &str, rest: &[&str]) -> Node {
+    Node::spawn(command(cluster, line).args(rest))
+}
+
+fn read(cluster: &Cluster, name: &str) -> String {
+    fs::read_to_string(cluster.dir().join(name)).unwrap_or_default()
+}
+
+#[test]
+fn render_reloads_once_for_a_revision_and_keeps_the_last_good_files() {
+    let cluster = Cluster::start_with_size(1, 0);
+    save(&cluster, "a.j2", "{{ keys['port'] }}\n");
+    save(&cluster, "b.j2", "{{ keys | length }}\n");
+    for (prefix, check) in [("before/", "! grep -q bad {}"), ("after/", "! grep -q bad a")] {
+        let port = format!("{prefix}port");
+        ok(&cluster, &["set", &port, "80"]);
+        let rest = ["--check", check, "--", "sh", "-c", "echo reloaded $(cat a b)"];
+        let mut render = spawn(&cluster, &format!("render {prefix} a.j2:a b.j2:b"), &rest);
+        let reloaded = |text: &str| render.lines.wait_for(text, |line| line == text);
+        reloaded("reloaded 80 1");
+        let keys = (0..200).map(|n| format!("{prefix}{n}")).chain([port.clone()]);
+        let puts = Vec::from_iter(keys.map(|key| json!({ "put": { "key": key, "value": "81" } })));
+        assert_eq!(txn(&cluster, &json!({ "success": puts }).to_string()).code, 0);
+        reloaded("reloaded 81 201");
+
+        ok(&cluster, &["delete", &port]);
+        render.diagnostics.wait_for("the missing key", |line| line.contains(&port));
+        ok(&cluster, &["set", &port, "bad"]);
+        render.diagnostics.wait_for("the check", |line| line.contains("the check has exited"));
+        render.signal(Signal::TERM);
+        assert_eq!(render.wait(), 0);
+        assert_eq!(read(&cluster, "a") + &read(&cluster, "b"), "81\n201\n");
+        assert_eq!(render.lines.all().iter().filter(|it| it.starts_with("reloaded")).count(), 2);
+    }
+}
+
+#[test]
+fn render_and_register_go_on_in_a_restored_cluster() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    ok(&cluster, &["set", "app/color", "blue"]);
+    assert_eq!(run(&cluster, "backup saved").code, 0);
+    ok(&cluster, &["set", "app/color", "lost"]);
+    save(&cluster, "t.j2", "{{ keys.values() | join(' ') }}");
+    let _render = spawn(&cluster, "render app/ t.j2:out", &[]);
+    let _register = spawn(&cluster, "register app/web up", &[]);
+    wait_until("the file has both keys", || read(&cluster, "out") == "lost up");
+
+    cluster.wipe(1).unwrap();
+    let mut restore = Command::new(binary("raft-kv"));
+    restore.arg("restore").arg(cluster.dir().join("saved")).args(["--id", "1", "--cluster"]);
+    restore.arg(cluster.list()).arg("--data-dir").arg(cluster.data_dir(1));
+    assert_eq!(CommandOutput::run(&mut restore).code, 0);
+    cluster.start_node(1);
+    wait_until("the file has the restored state", || read(&cluster, "out") == "blue up");
+}
+
+#[test]
+fn exec_passes_signals_and_the_exit_code_and_restarts_after_a_valid_change() {
+    let cluster = Cluster::start_with_size(1, 0);
+    assert_eq!(run(&cluster, "exec app/ -- true").code, 3);
+    ok(&cluster, &["set", "app/db/host", "a"]);
+    let once = cluster.cli(["exec", "app/", "--", "sh", "-c", "echo $DB_HOST; exit 9"]);
+    assert_eq!(once.all(), (9, "a\n", ""));
+
+    let script = "trap 'exit 7' USR1; echo $DB_HOST; sleep 600 & wait";
+    let mut exec = spawn(&cluster, "exec app/ --restart -- sh -c", &[script]);
+    exec.lines.wait_for("the start", |line| line == "a");
+    ok(&cluster, &["set", "app/db/host", "b"]);
+    exec.lines.wait_for("the restart", |line| line == "b");
+    ok(&cluster, &["set", "app/db-host", "c"]);
+    exec.diagnostics.wait_for("the warning", |line| line.contains("would both set DB_HOST"));
+    exec.signal(Signal::USR1);
+    assert_eq!((exec.wait(), exec.lines.all().concat()), (7, "ab".to_owned()));
+}
+
+#[test]
+fn register_follows_its_check_and_withdraws_before_its_command_stops() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let lease = || run(&cluster, "--json list web").stdout;
+    let script = format!(
+        "trap \"'{}' --timeout 50 get web; exit \\$?\" TERM; echo started; sleep 600 & wait",
+        binary("raft-cli").display()
+    );
+    let rest = ["--check", "test -e healthy", "--", "sh", "-c", &script];
+    let mut register = spawn(&cluster, "register web up", &rest);
+    register.diagnostics.wait_for("the check", |line| line.contains("exited with 1"));
+    register.lines.wait_for("the command", |line| line == "started");
+    assert_eq!(lease(), "");
+    save(&cluster, "healthy", "");
+    wait_until("it is listed", || !lease().is_empty());
+    for change in ["delete web", "set web down", "lease revoke --no-owner"] {
+        assert_eq!(run(&cluster, change).code, 0);
+        wait_until(change, || lease().contains(r#""up""#) && !lease().contains(r#""lease":null"#));
+    }
+    fs::remove_file(cluster.dir().join("healthy")).unwrap();
+    wait_until("it is withdrawn", || lease().is_empty());
+    save(&cluster, "healthy", "");
+    wait_until("it is listed again", || !lease().is_empty());
+    register.signal(Signal::TERM);
+    // The command gets 3 for the missing key, unless the withdrawal has taken over a second.
+    assert!([0, 3].contains(&register.wait()));
+    assert_eq!(lease() + &run(&cluster, "lease list").stdout, "");
+}
+
+#[test]
+fn keep_alive_goes_on_after_an_outage_that_a_lock_does_not_outlast() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let id = ok(&cluster, &["lease", "grant", "8"]).trim().to_owned();
+    let mut renewer = spawn(&cluster, &format!("lease keep-alive {id}"), &[]);
+    renewer.lines.wait_for("the first renewal", |line| line.starts_with("OK"));
+    let mut holder = spawn(&cluster, "lock job --ttl 12", &[]);
+    holder.lines.wait_for("the lock", |line| line.starts_with("OK"));
+    cluster.kill(1);
+    assert_eq!(holder.wait(), 1);
+    cluster.start_node(1);
+    // Both leases start anew, and the longer one expires.
+    assert_eq!(run(&cluster, "lock job -- true").code, 0);
+    assert_eq!(run(&cluster, &format!("lease revoke {id}")).code, 0);
+    assert_eq!(renewer.wait(), 1);
+}
+
+#[test]
+fn job_under_hold_runs_once_and_the_others_are_told_why() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let mut jobs = [(); 3].map(|()| spawn(&cluster, "lock job --wait 0 --hold 1h -- true", &[]));
+    let mut codes = jobs.each_mut().map(Node::wait);
+    codes.sort_unstable();
+    assert_eq!(codes, [0, 4, 4]);
+    let late = run(&cluster, "lock job --wait 100ms -- true");
+    assert!(late.code == 4 && late.stderr.contains("with --hold until"), "{late:?}");
+    assert_eq!(ok(&cluster, &["list", "job/"]).lines().count(), 1);
+
+    ok(&cluster, &["set", "deploy/version", "1.2"]);
+    let blocked = run(&cluster, "lock deploy --wait 0 -- true");
+    assert!(blocked.stderr.contains("the key deploy/version with the value 1.2"), "{blocked:?}");
+}
