@@ -191,7 +191,7 @@ def rehearse():
     for host in members:
         install(host, (ROOT / "deploy/systemd/raft-kv.toml").read_text())
     run("Create a cluster")
-    run("Add users", 3)
+    run("Add users", 4)
     run("Monitor")
     systemctl("stop", "db3")
     ready("db1", "db2")
@@ -253,6 +253,7 @@ def rehearse():
     lose_quorum()
 
     run("Renew certificates")
+    run("Revoke a certificate")
     run("Replace the CA")
     run("Replace the CA", 2, on_each="db1")
     run("Replace the CA")

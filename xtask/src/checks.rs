@@ -29,14 +29,15 @@ Runs what CI runs and stops at the first step that fails.
              but those in tests/lint-exceptions.txt
   tests      unit tests, golden scripts, simulated seeds, real processes, and
              the recorded costs that are cheap to count
+  recipes    the commands of docs/recipes.md, with nginx, Python and Node.js
   lints      clippy
   journeys   the main end-to-end journeys of the page in headless Chromium
   wasm       the page's own tests, with wasm-pack in headless Chromium
 
 Each step installs what it needs; only the last two need wasm or a browser. The
-wasm target comes from rustup. The linters, wasm-bindgen, wasm-pack and axe-core
-go into target/tools. As root on Debian it also installs Chromium, npm, curl,
-strace and iproute2; elsewhere it names what is missing. A test that needs
+wasm target comes from rustup. The linters, wasm-bindgen, wasm-pack, axe-core and
+nginx go into target/tools. As root on Debian it also installs Chromium, npm,
+curl, strace and iproute2; elsewhere it names what is missing. A test that needs
 privileges it does not have prints SKIPPED, or fails if the variable CI is set.
 
   cargo xtask test
@@ -92,6 +93,7 @@ const TEST: &[Step] = &[
     Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) },
     Step { name: "linters", run: crate::lints::run },
     Step { name: "tests", run: host_tests },
+    Step { name: "recipes", run: crate::recipes::run },
     Step { name: "lints", run: lints },
     Step { name: "journeys", run: || web::end_to_end(Profile::Quick, &[]) },
     Step { name: "wasm", run: wasm_pack_test },

@@ -17,6 +17,7 @@ mod lints;
 mod mutants;
 mod next_version;
 mod project;
+mod recipes;
 mod release;
 mod run;
 mod site;

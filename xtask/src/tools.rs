@@ -165,8 +165,13 @@ pub(crate) fn axe() -> Result {
 
 /// Returns a directory whose node_modules has ESLint and TypeScript.
 pub(crate) fn javascript_linters() -> Result<PathBuf> {
-    let dir = run::target_dir()?.join("tools/javascript-linters");
-    let (stamp, wanted) = (dir.join("installed"), JAVASCRIPT_LINTERS.join(" "));
+    npm_packages("javascript-linters", &JAVASCRIPT_LINTERS)
+}
+
+/// Returns the directory `name` in target/tools, whose node_modules has these `packages`.
+pub(crate) fn npm_packages(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    let dir = run::target_dir()?.join("tools").join(name);
+    let (stamp, wanted) = (dir.join("installed"), packages.join(" "));
     if fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
         return Ok(dir);
     }
@@ -177,7 +182,7 @@ pub(crate) fn javascript_linters() -> Result<PathBuf> {
     fs::create_dir_all(&dir).map_err(run::file_error(&dir))?;
     let mut npm = Command::new("npm");
     npm.args(["install", "--loglevel=error", "--no-audit", "--no-fund", "--ignore-scripts"]);
-    run::run(npm.args(["--save-exact", "--prefix"]).arg(&dir).args(JAVASCRIPT_LINTERS))?;
+    run::run(npm.args(["--save-exact", "--prefix"]).arg(&dir).args(packages))?;
     fs::write(&stamp, wanted).map_err(run::file_error(&stamp))?;
     Ok(dir)
 }
@@ -398,6 +403,12 @@ pub(crate) fn minio() -> Result<PathBuf> {
 /// Finds a program of the encryption tool age, or installs them into target/tools with micromamba.
 pub(crate) fn age(variable: &str, name: &str) -> Result<PathBuf> {
     from_conda(variable, name, "age")
+}
+
+/// Finds nginx, or installs it with micromamba, or else from the system's packages.
+pub(crate) fn nginx() -> Result<PathBuf> {
+    let found = || from_conda("NGINX", "nginx", "nginx");
+    found().or_else(|_| apt_install(&["nginx-light"]).and_then(|()| found()))
 }
 
 /// Finds a program, or installs it into target/tools from a `package` of conda-forge.
