@@ -38,14 +38,14 @@ fn apply_of_many_keys_is_one_revision_that_the_printed_undo_takes_back() {
     let result = run(&cluster, "--json apply app/ a.json --prune --yes").json();
     assert_eq!([&result["revisions"], &result["deleted"]], [&json!("4"), &json!(1)]);
     assert_eq!(run(&cluster, "apply app/ a.json --prune --check").code, 0);
-    assert_eq!(run(&cluster, "export app/").json(), file);
+    assert_eq!(run(&cluster, "--json export app/").json(), file);
 
     let undo = result["undo"].as_str().unwrap().trim_start_matches("raft-cli ");
     assert_eq!(run(&cluster, &format!("{undo} --yes")).code, 0);
     assert_eq!(ok(&cluster, &["list", "--keys-only"]), "app/leased\napp/stray\n");
     // Only the undo history has the earlier state then.
     ok(&cluster, &["compact"]);
-    assert_eq!(run(&cluster, "export app/ --revision 4").json(), file);
+    assert_eq!(run(&cluster, "--json export app/ --revision 4").json(), file);
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn apply_beyond_one_request_says_so_first() {
     save(&cluster, "a.json", &settings(4, &"v".repeat(700_000)).to_string());
     let preview = run(&cluster, "apply app/ a.json --dry-run");
     assert!(preview.stderr.contains("not one revision"), "{preview:?}");
-    assert_eq!(run(&cluster, "--json apply app/ a.json --yes").json()["revisions"], "2..3");
+    assert!(run(&cluster, "apply app/ a.json --yes").stdout.contains("undo 2..3"));
     save(&cluster, "b.json", &json!({ "a": "1", "b": "v".repeat(1_600_000) }).to_string());
     assert_eq!(run(&cluster, "apply other/ b.json --yes").code, 8);
     assert_eq!(ok(&cluster, &["list", "other/"]), "");

@@ -8,23 +8,26 @@ use ::toml::de::{DeTable, DeValue};
 use toml_writer::{ToTomlKey as _, ToTomlValue as _};
 
 pub(super) fn parse(text: &str) -> Result<Node, String> {
-    let (table, errors) = DeTable::parse_recoverable(text);
-    let root = Node::from(convert_table(table.into_inner(), text));
-    let Some(error) = errors.first() else { return Ok(root) };
+    let root_of = |table: Spanned<DeTable<'_>>| Node::from(convert_table(table.into_inner(), text));
+    let error = match DeTable::parse(text) {
+        Ok(table) => return Ok(root_of(table)),
+        Err(error) => error,
+    };
     let span = error.span().unwrap_or(0..0);
+    let before = DeTable::parse_recoverable(text.get(..span.start).unwrap_or_default()).0;
     let name = text.get(span.clone()).unwrap_or_default().trim_matches(['"', '\'']);
     let is_duplicate =
         ["duplicate key", "cannot extend"].iter().any(|it| error.message().starts_with(it));
-    Err(match last_named(&root, name, span.start).filter(|_| is_duplicate) {
+    Err(match last_named(&root_of(before), name).filter(|_| is_duplicate) {
         Some(first) => twice(name.as_bytes(), text, [first, span.start]),
         None => malformed("TOML", text, span.start, error.message()),
     })
 }
 
-/// Where the last key with this `name` before `end` is. The parser names only the second of two.
-fn last_named(node: &Node, name: &str, end: usize) -> Option<usize> {
-    let own = node.get(name).map(|it| it.offset).filter(|offset| *offset < end);
-    node.children().filter_map(|child| last_named(child, name, end)).chain(own).max()
+/// Where the last key with this `name` is. The parser names only the second of two.
+fn last_named(node: &Node, name: &str) -> Option<usize> {
+    let own = node.get(name).map(|it| it.offset);
+    node.children().filter_map(|child| last_named(child, name)).chain(own).max()
 }
 
 fn convert_table(table: DeTable<'_>, text: &str) -> Kind {

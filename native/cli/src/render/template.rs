@@ -6,8 +6,11 @@ use crate::output::escape;
 use crate::shared::{EXIT_OTHER, EXIT_USAGE};
 use crate::values::read_file;
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Enumerator, Object, Serde};
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context};
+use minijinja::value::{Enumerator, Object, Rest, Serde, ValueKind};
+use minijinja::{
+    AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, context,
+    escape_formatter, filters,
+};
 use raft_kv_client::Bytes;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -31,6 +34,18 @@ impl Template {
         environment
             .set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
         environment.add_filter("fromjson", from_json);
+        for (name, filter) in [
+            ("join", Value::from_function(filters::join)),
+            ("tojson", Value::from_function(filters::tojson)),
+        ] {
+            environment.add_filter(name, move |state: &mut State, arguments: Rest<Value>| {
+                arguments.iter().try_for_each(check_whole)?;
+                filter.call(state, &arguments)
+            });
+        }
+        environment.set_formatter(|out, state, value| {
+            check_parts(value).and_then(|()| escape_formatter(out, state, value))
+        });
         let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
         environment.set_syntax(syntax.expect("the delimiters are the default ones"));
         environment.add_template_owned(name.clone(), source).map_err(|error| {
@@ -93,6 +108,20 @@ fn text(bytes: &[u8], name: &[u8]) -> Value {
     })
 }
 
+/// Fails if `value` is missing. Even in its strict mode, MiniJinja prints that in a list or as JSON.
+fn check_whole(value: &Value) -> Result<(), Error> {
+    if value.is_undefined() { Err(ErrorKind::UndefinedError.into()) } else { check_parts(value) }
+}
+
+/// Fails if a list or a map has a missing value.
+fn check_parts(value: &Value) -> Result<(), Error> {
+    match value.kind() {
+        ValueKind::Map => value.try_iter()?.try_for_each(|it| check_whole(&value.get_item(&it)?)),
+        ValueKind::Seq => value.try_iter()?.try_for_each(|element| check_whole(&element)),
+        _ => Ok(()),
+    }
+}
+
 /// Reads a list, which `apply` stores as JSON.
 fn from_json(text: &str) -> Result<Value, Error> {
     let parsed: serde_json::Value = serde_json::from_str(text).map_err(|error| {
@@ -116,6 +145,7 @@ mod tests {
     #[test]
     fn values_stay_text_and_the_last_line_break_stays() {
         for (source, result) in [
+            ("{{ 1 if 'b' in keys }}{{ [keys['web/1']] | tojson(indent=false) }}", r#"["h:80"]"#),
             ("{{ keys.a }}\n", "<{{ 1 }}>\n"),
             ("{{ keys['list'] | fromjson | join(' ') }}", "1 x"),
             ("{{ keys['b'] | default('d') }}{{ keys.get('b', 'e') }}", "de"),
@@ -132,6 +162,8 @@ mod tests {
             "{{ keys[K] | upper }}",
             "{{ keys[K] | int }}",
             "{{ keys[K] | tojson }}",
+            "{{ {'a': [keys[K]]} | tojson }}",
+            "{{ [keys[K]] }}",
             "{{ 'a' ~ keys[K] }}",
             "{{ ['a', keys[K]] | join(',') }}",
             "{% if keys[K] %}{% endif %}",
