@@ -40,6 +40,10 @@ causes! {
     "A node answers every request, and starts an election when it hears from no leader. Look for a \
      lock that is held during an RPC or a send on a channel, or that is not released on some path.";
 
+    NoRetry, "no-retry", "Figure 2, Candidates", "split-vote",
+    "A candidate whose election timeout elapses starts a new election. Keep the timer running in \
+     that role too, and do not wait for replies before you look at it.";
+
     VoteRefused, "vote-refused", "Figure 2, RequestVote rule 2; §5.4.1", "election-restriction",
     "Grant the vote if votedFor is empty and the candidate's log is at least as up to date as \
      yours. An equal log is enough, and a later last term wins whatever the lengths are.";

@@ -17,6 +17,7 @@ mod election;
 mod follower;
 mod leader;
 mod safety;
+mod service;
 mod skipped;
 
 use crate::applied::Applied;
@@ -96,6 +97,7 @@ struct Node {
     /// Sends and applications that the latest state does not explain. The next one may.
     doubts: Vec<Doubt>,
     state_machine: apply::StateMachine,
+    saved_snapshot: service::SavedSnapshot,
 }
 
 #[derive(Clone, Copy)]
@@ -106,30 +108,46 @@ struct Doubt {
 }
 
 /// Returns the first step that breaks each rule, in the trace's order, and what was not checked.
+/// The check ends at the first step that an unread line may precede, since that line could explain
+/// whatever follows.
 pub(crate) fn check(trace: &Trace, applied: &Applied) -> (Vec<Violation>, Vec<Skipped>) {
     let mut checker = Checker {
         trace,
         applied,
         is_delivered: durability::deliveries(trace),
         safety: safety::Safety::default(),
+        proposals: service::Proposals::default(),
         states_trail: false,
         violations: Vec::new(),
     };
     let mut nodes = BTreeMap::<NodeId, Node>::new();
-    for (position, step) in trace.steps.iter().enumerate() {
+    let readable = trace.steps.iter().enumerate().take_while(|(at, _)| trace.precedes_unread(*at));
+    for (position, step) in readable {
         let node = nodes.entry(step.node).or_default();
         node.now.id = step.node;
         checker.step(node, position);
     }
     // If states are logged after sends, the state that would explain these has been cut off.
     for node in nodes.values_mut().filter(|node| node.now.is_known) {
-        if !checker.states_trail {
+        if !checker.states_trail && trace.unread.is_empty() {
             checker.settle(node);
         }
+    }
+    if let Some((step, verdict)) = checker.proposals.finish(trace) {
+        checker.record(step, verdict);
     }
     checker.violations.sort_by_key(|violation| violation.step);
     let has_unclear_resets = nodes.values().any(|node| node.election.has_unclear_resets);
     (checker.violations, skipped::skipped(trace, has_unclear_resets))
+}
+
+/// Compares a reply with what its sender has said.
+fn check_reply(trace: &Trace, reply: &Message, sent: Option<usize>) -> Verdict {
+    let said = sent.and_then(|step| trace.message(step)?.agrees());
+    let Some(agreed) = said.filter(|_| said != reply.agrees()) else { return Ok(()) };
+    let [said, read] = if agreed { ["consent", "a refusal"] } else { ["a refusal", "consent"] };
+    let what = format!("read node {}'s {} as {read}, but it was {said}.", reply.from, reply.name());
+    broken(Rule::ReadReply, sent, what)
 }
 
 struct Checker<'a> {
@@ -137,6 +155,7 @@ struct Checker<'a> {
     applied: &'a Applied,
     is_delivered: Vec<bool>,
     safety: safety::Safety,
+    proposals: service::Proposals,
     /// Whether any doubt was resolved by the following state.
     states_trail: bool,
     violations: Vec<Violation>,
@@ -157,8 +176,9 @@ impl Checker<'_> {
                 self.state(node, step, state);
                 self.settle(node);
             }
-            Event::Receive { message, .. } => {
+            Event::Receive { message, sent } => {
                 let message = &trace.messages[*message];
+                self.record(step, check_reply(trace, message, *sent));
                 node.election.receive(&node.now, step, message);
                 node.follower.receive(&node.now, step, message);
                 node.leader.receive(step, message);
@@ -180,6 +200,7 @@ impl Checker<'_> {
             Event::ApplySnapshot { index } => {
                 self.record(step, node.state_machine.apply_snapshot(step, *index));
             }
+            Event::Propose { id, command } => self.proposals.propose(step, *id, command.hash),
             Event::Timer => node.election.reset_timer(step),
             Event::Membership | Event::Blocked => {}
         }
@@ -207,9 +228,11 @@ impl Checker<'_> {
         if change.is_first {
             node.state_machine.start(now);
         }
+        self.proposals.change(trace, now, &change);
         // Breaches in one step are reported in this order, so that causes precede their effects.
         let verdicts = [
             node.promises.change(trace, now, &change, node.follower.has_conflict(&change)),
+            node.saved_snapshot.change(now, &change),
             election::check_term(now, &change),
             node.election.check_adoption(now, &change),
             node.election.check_vote(trace, now, &change, &node.follower, &node.promises),

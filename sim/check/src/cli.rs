@@ -3,7 +3,7 @@
 use crate::cause::Cause;
 use crate::parse::ParseError;
 use crate::rule::Rule;
-use crate::suite::{Suite, Verdict};
+use crate::suite::{Suite, UNREAD_LINE, Verdict};
 use raft_kv_text::{describe, read_bytes};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -13,7 +13,7 @@ const HELP: &str = "\
 Checks the output of any Raft's tests against Figures 2 and 3 of the paper. Prints the first step
 that breaks each rule, and explains why a run makes no progress. Give one file for the whole run, or
 one for each node; `-` is standard input. The guide \"Check your own Raft\" (docs/traces.md)
-describes the format.
+describes the format. To find a failing run of a Go lab, see `raft-check hunt --help`.
 
   --allow RULE   do not report this rule or remark, such as reset-timer; may be repeated
   --json         print the result as one JSON object
@@ -22,7 +22,7 @@ describes the format.
 Exit code:
   0   no rule is broken, and the output shows no failed test; there may be remarks
   1   a rule is broken
-  2   the files are not a trace, or the arguments are wrong
+  2   the files are not a trace, an event cannot be read, or the arguments are wrong
   3   no rule is broken, but the output shows a failed test";
 
 /// The most bytes that are read from all files together.
@@ -56,10 +56,12 @@ pub fn run(command: &str, arguments: impl Iterator<Item = OsString>) -> ExitCode
     ExitCode::from(code)
 }
 
-fn exit_code(verdict: Verdict) -> u8 {
+/// The exit code that stands for a verdict.
+pub fn exit_code(verdict: Verdict) -> u8 {
     match verdict {
         Verdict::Ok => 0,
         Verdict::Broken => 1,
+        Verdict::Incomplete => 2,
         Verdict::Failed => 3,
     }
 }
@@ -95,9 +97,14 @@ fn check(arguments: Vec<OsString>) -> Result<Suite, ParseError> {
     Suite::check(&Vec::from_iter(files.iter().map(|(name, text)| (&**name, &**text))), &allowed)
 }
 
-fn rule_id(name: &str) -> Result<&'static str, ParseError> {
+/// Looks up the argument of `--allow`.
+///
+/// # Errors
+/// If no rule or remark has this name.
+pub fn rule_id(name: &str) -> Result<&'static str, ParseError> {
     let rules = Rule::ALL.iter().map(|rule| rule.id());
-    let ids = Vec::from_iter(rules.chain(Cause::ALL.iter().map(|cause| cause.id())));
+    let causes = Cause::ALL.iter().map(|cause| cause.id());
+    let ids = Vec::from_iter(rules.chain(causes).chain([UNREAD_LINE]));
     ids.iter().copied().find(|id| *id == name).ok_or_else(|| {
         error(format!("expected one of these after --allow, not '{name}': {}", ids.join(", ")))
     })

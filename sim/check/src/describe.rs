@@ -106,6 +106,9 @@ impl Trace {
             Event::Membership => "changes the membership".to_owned(),
             Event::Apply { index, .. } => format!("applies entry {index}"),
             Event::ApplySnapshot { index } => format!("applies a snapshot up to entry {index}"),
+            Event::Propose { id, command } => {
+                format!("tells its service that {} is {id}", command.label)
+            }
             Event::Blocked => "is blocked while it holds its lock".to_owned(),
             Event::Send { message, .. } => {
                 let it = &self.messages[*message];
@@ -129,6 +132,9 @@ impl Trace {
                 }
                 if self.given.commit {
                     _ = write!(text, ", commitIndex {}", state.commit);
+                }
+                if let Some(bytes) = state.snapshot_bytes.filter(|_| self.given.compaction) {
+                    _ = write!(text, ", saved snapshot {bytes} bytes");
                 }
                 let lists = [("matchIndex", &state.match_index), ("nextIndex", &state.next_index)];
                 for (name, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {

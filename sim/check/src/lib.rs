@@ -47,4 +47,4 @@ pub use parse::{ParseError, is_trace};
 pub use report::{Fact, Remark, Report, Skipped, Stall, Violation};
 pub use rule::Rule;
 pub use suite::{Checking, Run, Suite, Verdict};
-pub use trace::{Body, Event, Failure, Message, NodeId, Role, State, Step, Test, Trace};
+pub use trace::{Body, Event, Failure, Message, NodeId, Role, State, Step, Test, Trace, Unread};

@@ -4,8 +4,8 @@
 //! Messages have no IDs, so a receive belongs to any send with the same content. That is enough,
 //! because Raft tolerates duplicates: every such order is a run that could have happened.
 
-use crate::trace::{Event, Step, Trace};
-use std::collections::VecDeque;
+use crate::trace::{Body, Event, Message, NodeId, Step, Trace};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The sends and receives of one message.
 #[derive(Clone, Default)]
@@ -56,7 +56,6 @@ pub(crate) fn sort(trace: &mut Trace) {
         }
         queues[trace.nodes.partition_point(|node| *node < step.node)].push_back(step);
     }
-    let (mut unmatched, mut first_unmatched) = (0, None);
     loop {
         let heads = queues.iter_mut().filter(|queue| !queue.is_empty());
         let next = heads.min_by_key(|queue| (fit(&queue[0], &traffic), rank(&queue[0])));
@@ -75,9 +74,6 @@ pub(crate) fn sort(trace: &mut Trace) {
                     sent.map(|it| &mut trace.steps[it].event)
                 {
                     received.get_or_insert(position);
-                } else {
-                    unmatched += 1;
-                    first_unmatched.get_or_insert(position);
                 }
             }
             _ => {}
@@ -87,11 +83,62 @@ pub(crate) fn sort(trace: &mut Trace) {
     // A file that is the concatenation of the nodes' files has to be reordered throughout.
     let moved = trace.steps.windows(2).filter(|pair| rank(&pair[1]) < rank(&pair[0])).count();
     trace.given.real_order = (is_one_file || is_timed) && moved <= trace.steps.len() / 50;
-    if let Some(first) = first_unmatched {
-        trace.notes.push(format!(
-            "Messages were received without an earlier send that has the same fields: {unmatched}, \
-             first at {}. A file may be missing.",
-            trace.place(first)
-        ));
+    link_changed_replies(trace);
+    trace.notes.extend(unmatched_note(trace));
+}
+
+/// Links a reply that was never sent as it arrived to the opposite answer, if its sender has given
+/// that on the same link and in the same term, and it has not arrived.
+fn link_changed_replies(trace: &mut Trace) {
+    // Two ends that print different optional fields never match, although nothing has changed.
+    let shape = |reply: &Message| {
+        let has_index = matches!(reply.body, Body::AppendEntriesReply { match_index: Some(_), .. });
+        (reply.request_term.is_some(), has_index)
+    };
+    let answer = |reply: &Message, agrees: bool| {
+        let is_vote = matches!(reply.body, Body::RequestVoteReply { .. });
+        (reply.from, reply.to, reply.answered_term(), is_vote, agrees)
+    };
+    let mut shapes = BTreeMap::new();
+    let mut undelivered = BTreeMap::<_, Vec<usize>>::new();
+    for position in 0..trace.steps.len() {
+        let Some(reply) = trace.message(position) else { continue };
+        let Some(agrees) = reply.agrees() else { continue };
+        let (same, opposite) = (answer(reply, agrees), answer(reply, !agrees));
+        match trace.steps[position].event {
+            Event::Send { received, .. } => {
+                shapes.insert(same, shape(reply));
+                undelivered.entry(same).or_default().extend(received.is_none().then_some(position));
+            }
+            Event::Receive { message, sent: None }
+                if shapes.get(&same).is_none_or(|sent| *sent == shape(reply)) =>
+            {
+                let Some(send) = undelivered.get_mut(&opposite).and_then(Vec::pop) else {
+                    continue;
+                };
+                trace.steps[position].event = Event::Receive { message, sent: Some(send) };
+                if let Event::Send { received, .. } = &mut trace.steps[send].event {
+                    *received = Some(position);
+                }
+            }
+            _ => {}
+        }
     }
+}
+
+fn unmatched_note(trace: &Trace) -> Option<String> {
+    let is_unmatched =
+        |step: &usize| matches!(trace.steps[*step].event, Event::Receive { sent: None, .. });
+    let mut unmatched = (0..trace.steps.len()).filter(is_unmatched);
+    let first = unmatched.next()?;
+    let mut note = format!(
+        "Messages were received without an earlier send that has the same fields: {}, first at {}.",
+        unmatched.count() + 1,
+        trace.place(first)
+    );
+    let printing = BTreeSet::<NodeId>::from_iter(trace.steps.iter().map(|step| step.node));
+    if let Some(absent) = trace.nodes.iter().find(|node| !printing.contains(node)) {
+        note += &format!(" Node {absent} prints nothing, so a file may be missing.");
+    }
+    Some(note)
 }

@@ -1,35 +1,24 @@
 //! Finds the lines of a trace among a program's other output, and turns them into steps.
 
 mod fields;
+mod lines;
 mod sections;
 mod slips;
 
-use crate::log::Log;
+use crate::log::{EntryId, Log};
 use crate::order;
-use crate::trace::{Body, Event, Failure, Message, NodeId, Role, State, Step, Trace};
+use crate::trace::{Body, Event, Failure, Message, NodeId, Role, State, Step, Trace, Unread};
 use fields::{Fields, label, node_id, printable};
+use lines::Object;
+pub use lines::is_trace;
 use sections::Section;
-use serde_json::{Deserializer, Map, Value};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, mem};
-
-const EVENTS: [&str; 10] = [
-    "state",
-    "send",
-    "recv",
-    "timer",
-    "apply",
-    "apply-snapshot",
-    "start",
-    "crash",
-    "blocked",
-    "membership",
-];
 
 // These bound the memory that a trace takes. Entries that a line repeats do not count.
 const NODES_MAX: usize = 32;
 const STEPS_MAX: usize = 2_000_000;
-const LINE_BYTES_MAX: usize = 4 << 20;
 const LOG_ENTRIES_MAX: usize = 2_000_000;
 const MESSAGE_ENTRIES_MAX: usize = 8_000_000;
 const SOURCES_MAX: usize = 10_000;
@@ -54,44 +43,13 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// Whether any line of a text is meant to be in the trace format. It may still be malformed.
-pub fn is_trace(text: &str) -> bool {
-    event_names(text).any(|name| EVENTS.contains(&name))
-}
-
-/// The value of each `"event"` key. This needs no valid JSON, so that a broken line is reported
-/// instead of being taken for other output.
-fn event_names(text: &str) -> impl Iterator<Item = &str> {
-    // A search for one character is several times faster than one for a string.
-    let keys = text.match_indices('v').filter(|(at, _)| text.as_bytes()[..*at].ends_with(b"\"e"));
-    keys.filter_map(|(at, _)| {
-        let rest = text[at..].strip_prefix("vent\"")?;
-        rest.trim_start().strip_prefix(':')?.trim_start().strip_prefix('"')?.split('"').next()
-    })
-}
-
-/// The JSON object in a line, which may have other text before and after it.
-fn object(line: &str) -> fields::Result<Map<String, Value>> {
-    if line.len() > LINE_BYTES_MAX {
-        return Err(format!("expected a line of at most {} MiB", LINE_BYTES_MAX >> 20));
-    }
-    let mut braces = line.match_indices('{').map(|(start, _)| &line[start..]);
-    let json = braces.find(|rest| rest[1..].trim_start().starts_with('"'));
-    match json.and_then(|json| Deserializer::from_str(json).into_iter().next()) {
-        Some(Ok(Value::Object(object))) => Ok(object),
-        Some(Err(error)) => {
-            let cause = error.to_string().replace(" line 1 ", " its ");
-            Err(format!("expected a JSON object on one line ({cause})"))
-        }
-        _ => Err("expected a JSON object on one line".to_owned()),
-    }
-}
-
 /// Whether the line shows that logs start at index 0: an empty one then ends at -1.
 fn counts_from_zero(line: &str) -> bool {
     let ends_before_zero =
-        |object| Fields { object: &object, shift: 0 }.integer("lastLogIndex") == Ok(Some(-1));
-    line.contains("Vote") && line.contains("-1") && object(line).is_ok_and(ends_before_zero)
+        |object: &Object| Fields { object, shift: 0 }.integer("lastLogIndex") == Ok(Some(-1));
+    line.contains("Vote")
+        && line.contains("-1")
+        && lines::split(line).is_ok_and(|line| line.events.iter().any(ends_before_zero))
 }
 
 /// Reads the tests in some files, a slice at a time. Each call gets the same files, as their names
@@ -154,6 +112,9 @@ impl Reading {
         if parser.nodes.values().any(|node| node.has_state) {
             return parser.finish().map(Some);
         }
+        if let Some(error) = parser.unread_error() {
+            return Err(error);
+        }
         self.untraced_failure = self.untraced_failure.take().or(parser.trace.test.failure);
         Ok(None)
     }
@@ -210,8 +171,31 @@ struct Parser {
     /// The first message that lacks a field which only a Raft without a log can do without.
     incomplete: Option<ParseError>,
     has_entries: bool,
-    unknown_event: Option<String>,
-    lines_while_down: usize,
+    /// The name of the first event that the format does not have.
+    unknown_event: String,
+    unknown_events: Ignored,
+    lines_while_down: Ignored,
+}
+
+/// Lines that are left out on purpose.
+#[derive(Default)]
+struct Ignored {
+    count: usize,
+    /// The file and the line of the first.
+    first: Option<(usize, usize)>,
+}
+
+impl Ignored {
+    fn add(&mut self, file: usize, line: usize) {
+        self.count += 1;
+        self.first.get_or_insert((file, line));
+    }
+
+    fn note(&self, trace: &Trace, subject: &str) -> Option<String> {
+        let (file, line) = self.first?;
+        let name = &trace.files[file];
+        Some(format!("{subject} were ignored: {}, first at {name}:{line}.", self.count))
+    }
 }
 
 /// What the tests so far take of the limits.
@@ -249,31 +233,64 @@ impl Parser {
             section.lines.start += 1;
             section.bytes.start += line.len();
             let Err(message) = self.line(file, number, line) else { continue };
-            let name = self.trace.files[file].clone();
             // A killed process can leave half a line.
-            if number > 1 && !line.ends_with('\n') && object(line).is_err() {
-                self.trace.notes.push(format!("The last line of {name} is incomplete."));
-            } else {
-                return Err(ParseError { place: Some((name, number)), message });
+            if number > 1 && !line.ends_with('\n') && lines::split(line).is_err() {
+                self.add_unread(file, number, "the file ends in the middle of it");
+                continue;
             }
+            let place = Some((self.trace.files[file].clone(), number));
+            // A line may be wrong only because an earlier one is missing.
+            return Err(self.unread_error().unwrap_or(ParseError { place, message }));
         }
         Ok(())
     }
 
+    fn add_unread(&mut self, file: usize, line: usize, reason: &'static str) {
+        match self.trace.unread.last_mut().filter(|unread| unread.file == file) {
+            Some(unread) => unread.count += 1,
+            None => self.trace.unread.push(Unread { file, line, reason, count: 1 }),
+        }
+    }
+
+    fn unread_error(&self) -> Option<ParseError> {
+        let Unread { file, line, reason, .. } = self.trace.unread.first()?;
+        let place = Some((self.trace.files[*file].clone(), *line));
+        Some(ParseError { place, message: format!("expected an event, but {reason}") })
+    }
+
     fn line(&mut self, file: usize, line: usize, text: &str) -> fields::Result<()> {
         if !is_trace(text) {
-            if self.unknown_event.is_none() && text.contains("\"node\"") {
-                self.unknown_event = event_names(text).next().map(label);
-            }
+            self.other_text(file, line, text);
             return Ok(());
         }
-        let object = object(text)?;
-        let fields = Fields { object: &object, shift: self.shift };
-        let name = object.get("event").and_then(Value::as_str);
-        let Some(name) = name.filter(|name| EVENTS.contains(name)) else { return Ok(()) };
+        let lines::Line { events, rest } = lines::split(text)?;
+        events.iter().try_for_each(|object| self.event(file, line, object))?;
+        self.other_text(file, line, &rest);
+        Ok(())
+    }
+
+    fn other_text(&mut self, file: usize, line: usize, text: &str) {
+        if let Some(reason) = lines::damage(text) {
+            self.add_unread(file, line, reason);
+        } else if text.contains("\"node\"")
+            && let Some(name) = lines::event_names(text).next()
+        {
+            if lines::EVENTS.contains(&name) {
+                return self.add_unread(file, line, "it is not a JSON object");
+            }
+            if self.unknown_events.count == 0 {
+                self.unknown_event = label(name);
+            }
+            self.unknown_events.add(file, line);
+        }
+    }
+
+    fn event(&mut self, file: usize, line: usize, object: &Object) -> fields::Result<()> {
+        let fields = Fields { object, shift: self.shift };
+        let name = object.get("event").and_then(Value::as_str).unwrap_or_default();
         let node = fields.node("node")?;
         if self.awaits_starts && name != "start" && !self.started.contains(&node) {
-            self.lines_while_down += 1;
+            self.lines_while_down.add(file, line);
             return Ok(());
         }
         if name == "start" {
@@ -289,7 +306,7 @@ impl Parser {
         }
         // The threads of a killed node may run on for a while.
         if state.is_down && name != "start" {
-            self.lines_while_down += 1;
+            self.lines_while_down.add(file, line);
             return Ok(());
         }
         let event = match name {
@@ -333,6 +350,13 @@ impl Parser {
             "apply-snapshot" => {
                 self.trace.given.apply_snapshot = true;
                 Event::ApplySnapshot { index: fields.required_index("index")? }
+            }
+            "propose" => {
+                self.trace.given.propose = true;
+                let id =
+                    EntryId { index: fields.required_index("index")?, term: fields.term("term")? };
+                let command = fields.required("command", "any value", |_| fields.command())?;
+                Event::Propose { id, command }
             }
             "blocked" => Event::Blocked,
             "timer" => {
@@ -404,6 +428,8 @@ impl Parser {
         node.commit = commit.unwrap_or(old_commit);
         let mut state =
             State { term, role, vote: node.vote, commit: node.commit, ..State::default() };
+        state.snapshot_bytes = fields.integer("snapshotBytes")?.map(|bytes| bytes.max(0) as u64);
+        given.snapshot_bytes |= state.snapshot_bytes.is_some();
         if role == Role::Leader {
             state.match_index = fields.per_node("matchIndex", NODES_MAX)?;
             state.next_index = fields.per_node("nextIndex", NODES_MAX)?;
@@ -461,17 +487,11 @@ impl Parser {
                 map_positions(&mut state.next_index, &trace.nodes);
             }
         }
-        if let Some(name) = self.unknown_event {
-            trace
-                .notes
-                .push(format!("Lines with unknown events, such as \"{name}\", were ignored."));
-        }
-        if self.lines_while_down > 0 {
-            let count = self.lines_while_down;
-            trace
-                .notes
-                .push(format!("Lines of nodes that had been stopped were ignored: {count}."));
-        }
+        let unknown = format!("Lines with unknown events, such as \"{}\",", self.unknown_event);
+        let stopped = "Lines of nodes that had been stopped";
+        let notes =
+            [self.unknown_events.note(trace, &unknown), self.lines_while_down.note(trace, stopped)];
+        trace.notes.extend(notes.into_iter().flatten());
         let others = BTreeSet::from_iter(trace.messages.iter().filter_map(|it| match &it.body {
             Body::PreVote => Some("PreVote"),
             Body::Other { name } => Some(&**name),

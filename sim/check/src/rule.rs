@@ -71,6 +71,10 @@ rules! {
     "Reset the election timer only when you hear from the current leader, grant a vote or start an \
      election. Otherwise a node that cannot win keeps the others from trying.";
 
+    ReadReply, "read-reply", "Figure 2, results", "log-replication",
+    "Act on a reply as it was sent. Use a new reply struct for each call: Go's gob leaves out a \
+     field that is false or 0, so a struct that is used again keeps its old value.";
+
     RequestFields, "request-fields", "Figure 2, arguments", "log-replication",
     "Build a request from one consistent state. Only the leader of a term sends AppendEntries in \
      that term, and the fields describe the sender's own log.";
@@ -114,6 +118,14 @@ rules! {
     Snapshot, "snapshot", "Figure 13; §7", "snapshots",
     "A snapshot holds only committed entries. Keep the entries after it only if your log has its \
      last entry, with the same term. Otherwise discard the whole log.";
+
+    KeepSnapshot, "keep-snapshot", "§7", "snapshots",
+    "The snapshot is all that is left of the entries before the log. Pass it to every later save \
+     too, also after a restart.";
+
+    StartIndex, "start-index", "Figure 2, Leaders; §8", "log-replication",
+    "Tell the service the index that its command has in the whole log, including the entries in \
+     the snapshot. The service waits for that index to be applied.";
 
     ElectionSafety, "election-safety", "Figure 3, Election Safety", "quorums",
     "A term has at most one leader.";

@@ -13,6 +13,7 @@
 //! Each detector sees every step together with the state of all nodes after it. `summary` then
 //! describes the stall itself, and blames nobody.
 
+mod candidates;
 mod findings;
 mod heartbeats;
 mod liveness;
@@ -124,6 +125,7 @@ pub(crate) fn explain(
     let mut heartbeats = heartbeats::Heartbeats::new(trace);
     let mut replication = replication::Replication::default();
     let mut liveness = liveness::Liveness::new(applied);
+    let mut candidates = candidates::Candidates::default();
     let mut nodes = Nodes::from_iter(trace.nodes.iter().map(|id| (*id, Node::default())));
     for (position, step) in trace.steps.iter().enumerate() {
         let node = nodes.entry(step.node).or_default();
@@ -141,11 +143,13 @@ pub(crate) fn explain(
         heartbeats.observe(&moment, &mut findings);
         replication.observe(&moment, &mut findings);
         liveness.observe(&moment, &mut findings);
+        candidates.observe(&moment, &mut findings);
         summary.observe(&moment);
     }
     votes.finish(trace, &mut findings);
     replication.finish(&mut findings);
     liveness.finish(trace, &nodes, &mut findings);
+    candidates.finish(trace, &mut findings);
     let mut remarks = findings.into_remarks();
     remarks.retain(|remark| !allowed.contains(&remark.cause.id()));
     let is_stalled =

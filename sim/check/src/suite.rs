@@ -6,10 +6,13 @@ mod text;
 use crate::applied::Applied;
 use crate::parse::{ParseError, Reading};
 use crate::report::Report;
-use crate::trace::{Failure, Trace};
+use crate::trace::{Failure, Trace, Unread};
 use crate::{check, stall};
 use std::cmp::Reverse;
 use std::mem;
+
+/// Among the allowed IDs, this one makes unread lines count as other output.
+pub(crate) const UNREAD_LINE: &str = "unread-line";
 
 /// The checked output of one or more tests.
 #[derive(Debug)]
@@ -36,6 +39,8 @@ pub enum Verdict {
     Ok,
     /// No rule is broken, but a test has failed.
     Failed,
+    /// Some events could not be read, and no rule is broken before them.
+    Incomplete,
     /// A rule is broken.
     Broken,
 }
@@ -46,6 +51,7 @@ impl Verdict {
         match self {
             Self::Ok => "ok",
             Self::Failed => "failed",
+            Self::Incomplete => "incomplete",
             Self::Broken => "broken",
         }
     }
@@ -132,17 +138,33 @@ impl Suite {
     }
 }
 
+fn unread_text(trace: &Trace, unread: &Unread) -> String {
+    let Unread { file, line, reason, count } = unread;
+    let more = (*count > 1).then(|| format!(" In all, {count} lines could not be read."));
+    let name = &trace.files[*file];
+    format!("{name}:{line} looks like an event, but {reason}.{}", more.unwrap_or_default())
+}
+
 impl Run {
-    fn check(trace: Trace, allowed: &[&str]) -> Self {
+    fn check(mut trace: Trace, allowed: &[&str]) -> Self {
+        if allowed.contains(&UNREAD_LINE) {
+            for unread in mem::take(&mut trace.unread) {
+                let note = unread_text(&trace, &unread) + " That is allowed.";
+                trace.notes.push(note);
+            }
+        }
         let applied = Applied::of(&trace);
         let (mut violations, skipped) = check::check(&trace, &applied);
-        let (remarks, stall) = stall::explain(&trace, &applied, allowed);
+        // Whatever a node seems to omit may be in an unread line.
+        let is_whole = (0..trace.steps.len()).all(|step| trace.precedes_unread(step));
+        let (remarks, stall) =
+            if is_whole { stall::explain(&trace, &applied, allowed) } else { (Vec::new(), None) };
         let mut notes = trace.notes.clone();
         for silenced in violations.extract_if(.., |found| allowed.contains(&found.rule.id())) {
             let line = trace.line(silenced.step);
             notes.push(format!("{} is broken at {line}, but allowed.", silenced.rule.id()));
         }
-        if stall.is_none() && !trace.test.has_passed {
+        if is_whole && stall.is_none() && !trace.test.has_passed {
             notes.extend(stall::silence_notes(&trace));
         }
         if stall.is_some() && !trace.given.real_order {
@@ -157,10 +179,17 @@ impl Run {
         Self { report: Report { violations, remarks, stall, skipped, notes }, trace }
     }
 
+    /// Sentences about the lines that could not be read, one text for each file that has any.
+    pub fn unread(&self) -> Vec<String> {
+        Vec::from_iter(self.trace.unread.iter().map(|unread| unread_text(&self.trace, unread)))
+    }
+
     /// The verdict on this test.
     pub fn verdict(&self) -> Verdict {
         if !self.report.violations.is_empty() {
             Verdict::Broken
+        } else if !self.trace.unread.is_empty() {
+            Verdict::Incomplete
         } else if self.trace.test.failure.is_some() {
             Verdict::Failed
         } else {

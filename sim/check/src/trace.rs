@@ -17,15 +17,30 @@ pub struct Trace {
     pub test: Test,
     /// Every node that logs, sends or is sent anything, in ascending order.
     pub nodes: Vec<NodeId>,
-    /// One step per line. Each node's steps keep their order, and a receive follows its send.
+    /// One step per event. Each node's steps keep their order, and a receive follows its send.
     pub steps: Vec<Step>,
     /// The distinct messages. Repetitions, such as heartbeats, share one element.
     pub messages: Vec<Message>,
     /// Sentences about lines that were ignored or reinterpreted.
     pub notes: Vec<String>,
+    /// For each file that has any, the lines that look like events but could not be read.
+    pub unread: Vec<Unread>,
     /// The distinct values of the field `at`.
     pub(crate) sources: Vec<String>,
     pub(crate) given: Given,
+}
+
+/// The lines of one file that look like events, but could not be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unread {
+    /// The file's position in [`Trace::files`].
+    pub file: usize,
+    /// The number of the first such line, from 1.
+    pub line: usize,
+    /// What is wrong with that line, as a clause.
+    pub reason: &'static str,
+    /// How many such lines there are.
+    pub count: usize,
 }
 
 /// What a test framework has printed about a test.
@@ -71,6 +86,8 @@ pub(crate) struct Given {
     pub real_order: bool,
     pub timer: bool,
     pub apply: bool,
+    pub propose: bool,
+    pub snapshot_bytes: bool,
     pub membership: bool,
     // Whether any message of the type is received.
     pub vote_requests: bool,
@@ -80,7 +97,7 @@ pub(crate) struct Given {
     pub snapshots: bool,
 }
 
-/// One line of a trace.
+/// One event of a trace.
 #[derive(Debug)]
 pub struct Step {
     /// The node that logged it.
@@ -132,6 +149,13 @@ pub enum Event {
         /// The last index in the snapshot.
         index: u64,
     },
+    /// The node tells its service which entry a new command has become.
+    Propose {
+        /// The index and the term that the service is told.
+        id: EntryId,
+        /// The command.
+        command: Command,
+    },
     /// One of the node's threads has held its lock for a long time.
     Blocked,
     /// The node resets its election timer.
@@ -157,6 +181,8 @@ pub struct State {
     pub match_index: Vec<(NodeId, u64)>,
     /// A leader's `nextIndex` for each node, if the line has it.
     pub next_index: Vec<(NodeId, u64)>,
+    /// The size of the snapshot on its disk, if the line has it.
+    pub snapshot_bytes: Option<u64>,
 }
 
 /// A node's role (§5.1).
@@ -212,6 +238,15 @@ impl Message {
         self.request_term.unwrap_or(self.term)
     }
 
+    /// For a reply to RequestVote or AppendEntries, whether it says yes.
+    pub(crate) fn agrees(&self) -> Option<bool> {
+        match self.body {
+            Body::RequestVoteReply { granted } => Some(granted),
+            Body::AppendEntriesReply { success, .. } => Some(success),
+            _ => None,
+        }
+    }
+
     /// Whether only a leader sends this type of message.
     pub(crate) fn is_from_leader(&self) -> bool {
         matches!(self.body, Body::AppendEntries { .. } | Body::InstallSnapshot { .. })
@@ -241,6 +276,12 @@ impl Trace {
     /// The milliseconds from one step to another, if both have a time.
     pub fn elapsed_ms(&self, from: usize, to: usize) -> Option<f64> {
         Some(self.steps.get(to)?.time_ms? - self.steps.get(from)?.time_ms?)
+    }
+
+    /// Whether no unread line can have come before a step.
+    pub(crate) fn precedes_unread(&self, step: usize) -> bool {
+        let step = &self.steps[step];
+        self.unread.iter().all(|unread| unread.file == step.file && unread.line > step.line)
     }
 
     /// The smallest number of nodes that is a majority.

@@ -1,6 +1,6 @@
 //! What the parser accepts, what it refuses, and hostile traces.
 
-use raft_kv_check::{Cause, Event, Rule, Suite};
+use raft_kv_check::{Cause, Event, Rule, Suite, Verdict};
 
 const STATE: &str = r#"{"node":1,"event":"state","term":1,"role":"follower""#;
 
@@ -18,15 +18,86 @@ fn other_output_and_other_spellings_are_accepted() {
         15:04:05 [{0 1}] {"node":"n0","event":"state","current_term":1,"Role":"LEADER"} ok
         {"level":"info","node":0,"event":"listening"}
         {"node":"n0","event":"send","to":"n1","type":"append_entries","Term":1,"Entries":null}
-        {"node":"n0","event":"sta"#;
-    let suite = check(&[("t", &format!("{text}te\",\"te"))]);
+        {"node":0,"event":"timeout","term":1}
+        sending {'type': 'RequestVote', 'to': 1, 'term': 1}
+        &{Term:1 Log:[{1 x}]}
+        func main() {
+        }"#;
+    let suite = check(&[("t", text)]);
     let trace = &suite.runs[0].trace;
     assert_eq!(Vec::from_iter(trace.steps.iter().map(|step| step.line)), [2, 4]);
     assert_eq!(trace.nodes, [0, 1]);
     let report = suite.text();
-    for part in ["OK", "\"listening\"", "last line of t is incomplete", "no state has `log`"] {
+    for part in ["OK", "\"listening\"", "ignored: 2, first at t:3", "no state has `log`"] {
         assert!(report.contains(part), "{report}");
     }
+}
+
+/// A vote, whose request is in line 2.
+fn vote(request: &str) -> String {
+    format!(
+        "{STATE},\"votedFor\":null}}\n{request}\n{STATE},\"votedFor\":2}}\n{}\n",
+        REQUEST.replace(r#""term":1"#, r#""term":0"#)
+    )
+}
+
+const REQUEST: &str = r#"{"node":1,"event":"recv","from":2,"type":"RequestVote","term":1}"#;
+
+#[test]
+fn all_events_in_one_line_are_read() {
+    let joined = format!(r#"{{"level":"info"}} {{"node":1,"event":"timer"}}12:00 {REQUEST}"#);
+    let suite = check(&[("t", &vote(&joined))]);
+    let lines = Vec::from_iter(suite.runs[0].trace.steps.iter().map(|step| step.line));
+    assert_eq!((suite.verdict(), lines), (Verdict::Ok, vec![1, 2, 2, 3, 4]));
+}
+
+#[test]
+fn unread_event_is_named_and_neither_passes_nor_accuses() {
+    assert_eq!(check(&[("t", &vote(""))]).verdict(), Verdict::Broken);
+    let mut damaged = vec![
+        REQUEST.replace('"', "'"),
+        REQUEST.replace('"', "\\\""),
+        REQUEST.replace("recv", "receive"),
+        REQUEST.replace(r#""event":"recv","#, ""),
+        REQUEST.replace("event", "Event"),
+        format!(r#"{{"message":{REQUEST}}}"#),
+        r#"{"node":1,"event":"restart"}"#.to_owned(),
+    ];
+    // The line may lose its start or its end, also beside a whole event.
+    for cut in 7..REQUEST.len() - 5 {
+        let (start, end) = REQUEST.split_at(cut);
+        let whole = r#"{"node":1,"event":"timer"}"#;
+        damaged.extend([end.to_owned(), format!("{end}{whole}")]);
+        damaged.extend(
+            (cut > 7).then(|| [start.to_owned(), format!("{whole}{start}")]).into_iter().flatten(),
+        );
+    }
+    for line in damaged {
+        match Suite::check(&[("t", &vote(&line))], &[]) {
+            Ok(suite) => {
+                assert_eq!(suite.verdict(), Verdict::Incomplete, "{line}");
+                assert!(suite.text().contains("t:2 looks like an event"), "{line}");
+                assert_eq!(suite.json()["unread"][0]["line"], 2);
+            }
+            Err(error) => assert_eq!(error.place, Some(("t".to_owned(), 2)), "{line}"),
+        }
+    }
+}
+
+#[test]
+fn violation_before_an_unread_line_stands_and_such_lines_can_be_allowed() {
+    let unread = REQUEST.replace('"', "'");
+    assert_eq!(check(&[("t", &(vote("") + &unread))]).verdict(), Verdict::Broken);
+    let text = vote(REQUEST) + &unread;
+    assert_eq!(Suite::check(&[("t", &text)], &["unread-line"]).unwrap().verdict(), Verdict::Ok);
+    assert!(error(&unread).starts_with("t:1: expected an event, but it has single quotes"));
+}
+
+#[test]
+fn cut_line_is_reported_with_one_line_number() {
+    assert!(!error(&format!("{STATE}}}\n{STATE}\n{STATE}}}\n")).contains("at line"));
+    let killed = check(&[("t", &format!("{STATE}}}\n{STATE}"))]);
+    assert!(killed.text().contains("t:2 looks like an event, but the file ends"));
 }
 
 #[test]

@@ -238,3 +238,74 @@ fn own_snapshot_ends_at_a_committed_entry_and_has_its_term() {
 fn terms_never_fall_within_a_log() {
     assert_verdict(Some(Rule::LogMatching), r#"1 state 2 follower "log":[2,1]!"#);
 }
+
+#[test]
+fn reply_arrives_as_it_was_sent() {
+    let script = |sent, received| {
+        format!(
+            r#"2 state 1 follower
+            2 send 1 RequestVoteReply 1 "voteGranted":false
+            2 send 1 RequestVoteReply 1 {sent}
+            1 recv 2 RequestVoteReply 1 {received}!"#
+        )
+    };
+    let [granted, refused] = [r#""voteGranted":true"#, r#""voteGranted":false"#];
+    assert_verdict(Some(Rule::ReadReply), &script(refused, granted));
+    assert_verdict(None, &script(refused, refused));
+    // The two ends print different optional fields.
+    assert_verdict(None, &script(granted, r#""voteGranted":true,"requestTerm":1"#));
+}
+
+#[test]
+fn service_is_told_the_index_of_its_command() {
+    let script = |index, command| {
+        format!(
+            r#"1 state 1 leader "log":[{{"term":1,"command":"a"}}]
+            1 propose "index":{index},"term":1,"command":"{command}"!
+            1 state 1 leader "firstIndex":2,"log":[{{"term":1,"command":"b"}}]"#
+        )
+    };
+    assert_verdict(None, &script(2, "b"));
+    assert_verdict(None, &script(3, "never stored"));
+    assert_verdict(Some(Rule::StartIndex), &script(1, "b"));
+    assert_verdict(Some(Rule::StartIndex), &script(3, "b"));
+}
+
+#[test]
+fn later_save_keeps_the_snapshot() {
+    let script = |first, between, second| {
+        format!(
+            r#"1 state 1 follower "log":[1],"commitIndex":1
+            1 state 1 follower "lastIncludedIndex":1,"lastIncludedTerm":1,"log":[]
+            1 state 1 follower "snapshotBytes":{first}
+            {between}
+            1 state 2 follower "snapshotBytes":{second}!"#
+        )
+    };
+    assert_verdict(None, &script(9, "", 9));
+    assert_verdict(None, &script(0, "", 9));
+    assert_verdict(Some(Rule::KeepSnapshot), &script(9, "", 0));
+    assert_verdict(Some(Rule::KeepSnapshot), &script(0, "1 start", 0));
+}
+
+#[test]
+fn follower_is_not_blamed_for_a_second_leader_of_its_term() {
+    let suite = script::check(
+        r#"3 state 1 follower
+        3 recv 1 AppendEntries 1
+        3 send 1 AppendEntriesReply 1 "success":true
+        3 recv 2 AppendEntries 1
+        3 send 2 AppendEntriesReply 1 "success":true"#,
+    );
+    assert_eq!(suite.runs[0].report.violations, []);
+}
+
+#[test]
+fn vote_that_survives_its_term_is_called_kept() {
+    let suite = script::check(
+        r#"1 recv 2 RequestVote 1
+        1 state 1 follower "votedFor":2
+        1 state 2 follower "votedFor":2"#,
+    );
+    assert!(suite.text().contains("kept its vote for node 2 from term 1"), "{}", suite.text());
+}

@@ -402,3 +402,57 @@ fn failed_test_without_a_cause_is_not_ok_and_leads_to_its_last_progress() {
     assert_eq!(suite.verdict(), Verdict::Failed);
     assert_eq!(run.report.lead().map(|step| run.trace.steps[step].line), Some(line));
 }
+
+#[test]
+fn candidates_never_retry_unless_a_single_one_may_have_been_killed() {
+    for (candidates, expected) in [(1..=2, Some(Cause::NoRetry)), (1..=1, None)] {
+        let mut cluster = Cluster::new(true);
+        for node in candidates {
+            cluster.add(&format!(r#"{node} state 2 candidate "votedFor":{node}"#));
+        }
+        cluster.repeat(40, |cluster| cluster.add("3 state 1 follower"));
+        cluster.assert_cause(FAIL, expected);
+    }
+}
+
+#[test]
+fn repeated_snapshot_is_blamed_only_if_a_reply_to_it_has_arrived() {
+    let snapshot = r#""lastIncludedIndex":1,"lastIncludedTerm":1"#;
+    let late = r#"AppendEntriesReply 2 "success":true,"matchIndex":0"#;
+    for (reply, expected) in [("InstallSnapshotReply 2", Some(Cause::NextIndexStuck)), (late, None)]
+    {
+        let mut cluster = Cluster::with_leader(true);
+        cluster.repeat(20, |cluster| {
+            cluster.deliver(1, 3, &format!("InstallSnapshot 2 {snapshot}"));
+            cluster.add(&format!(r#"3 state 2 follower {snapshot},"log":[]"#));
+            cluster.deliver(3, 1, reply);
+        });
+        cluster.assert_cause(FAIL, expected);
+    }
+}
+
+#[test]
+fn slow_backtracking_is_suggested_only_if_the_index_falls_by_one() {
+    for (stride, is_suggested) in [(1, true), (0, false), (2, false)] {
+        let mut cluster = Cluster::with_leader(true);
+        cluster.add(&format!(r#"1 state 2 leader "log":[1{}]"#, ",2".repeat(20)));
+        for round in 0..6 {
+            let prev = format!(r#""prevLogIndex":{},"prevLogTerm":2"#, 20 - round * stride);
+            cluster.append(2, &prev, "", None);
+        }
+        let text = script::check(&(cluster.script + FAIL)).text();
+        assert_eq!(text.contains("one entry at a time"), is_suggested, "{text}");
+    }
+}
+
+#[test]
+fn summary_says_when_every_node_has_applied_everything() {
+    for (nodes, is_said) in [(1..=3, true), (1..=2, false)] {
+        let mut cluster = Cluster::new(true);
+        for node in nodes {
+            cluster.add(&format!(r#"{node} state 1 follower "commitIndex":1"#));
+            cluster.add(&format!(r#"{node} apply "index":1"#));
+        }
+        assert_eq!(cluster.assert_cause(FAIL, None).contains("applied the whole log"), is_said);
+    }
+}

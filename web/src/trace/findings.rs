@@ -48,6 +48,7 @@ pub fn tests(suite: &Suite) -> Vec<VNode> {
     let options = suite.runs.iter().enumerate().map(|(position, run)| {
         let verdict = match run.verdict() {
             Verdict::Broken => "breaks a rule",
+            Verdict::Incomplete => "has unread lines",
             Verdict::Failed => "failed",
             Verdict::Ok if run.report.remarks.is_empty() => "OK",
             Verdict::Ok => "has remarks",
@@ -71,16 +72,18 @@ pub fn verdict(replay: &Replay) -> Vec<VNode> {
     } else if let Some(untraced) = &replay.suite().untraced_failure {
         parts.push(failed_test("A test without a trace failed", untraced, false));
     }
-    parts.push(match findings.first() {
-        Some(first) => finding(trace, first, "h2"),
+    parts.extend(unread(run));
+    parts.extend(match findings.first() {
+        Some(first) => Some(finding(trace, first, "h2")),
+        None if !trace.unread.is_empty() => None,
         None if parts.is_empty() => {
             let title = format!("No rule is broken in {} events.", trace.steps.len());
-            plain("trace-verdict passed", title, "This says nothing about other runs.")
+            Some(plain("trace-verdict passed", title, "This says nothing about other runs."))
         }
         None => {
             let title = "No rule is broken, and no node is clearly at fault.".to_owned();
             let advice = "See how the run ends, and compare that with what the test expects.";
-            plain("trace-verdict remark", title, advice)
+            Some(plain("trace-verdict remark", title, advice))
         }
     });
     if let [_, rest @ ..] = &findings[..]
@@ -95,6 +98,12 @@ pub fn verdict(replay: &Replay) -> Vec<VNode> {
     }
     parts.extend(notes(run));
     parts
+}
+
+fn unread(run: &Run) -> Option<VNode> {
+    let title = format!("Line {} could not be read.", run.trace.unread.first()?.line);
+    let text = run.unread().join(" ") + " The check ends there. Print each event with one call.";
+    Some(plain("trace-verdict remark", title, &text))
 }
 
 fn failed_test(title: &str, failure: &Failure, has_line: bool) -> VNode {

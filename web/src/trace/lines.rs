@@ -80,6 +80,8 @@ fn other_lines(trace: &Trace, texts: &[String]) -> Vec<Vec<Line>> {
     let mut files = Vec::new();
     for (file, (text, mut events)) in texts.iter().zip(events).enumerate() {
         events.order();
+        // A line may hold several events.
+        events.dedup();
         let mut events = events.into_iter().peekable();
         let mut lines = Vec::new();
         let mut offset = 0;

@@ -268,7 +268,15 @@ impl Election {
                 broken(Rule::OneVote, self.votes.get(&term).map(|(_, step)| *step), what)
             }
             (old, Some(new)) if old != Some(new) => {
-                self.vote(trace, now, change.step, (term, new), follower)
+                self.vote(trace, now, change.step, (term, new), follower).map_err(|mut breach| {
+                    if breach.rule == Rule::VoteOnRequest && change.old_vote == Some(new) {
+                        breach.what = format!(
+                            "kept its vote for node {new} from term {} in term {term}.",
+                            change.old_term
+                        );
+                    }
+                    breach
+                })
             }
             _ => Ok(()),
         }

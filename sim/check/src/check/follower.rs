@@ -142,7 +142,11 @@ impl Follower {
         let cause = request_step.or(self.latest_request);
         let is_stale = self.unanswered.get(&leader).is_some_and(|open| open.was_stale)
             && request_step == self.latest_request;
-        let heard = self.leaders.get(&term).filter(|heard| heard.leader == leader && !is_stale);
+        let heard = self.leaders.get(&term).filter(|_| !is_stale);
+        // A follower cannot help it if its term has two leaders.
+        if heard.is_some_and(|heard| heard.leader != leader) {
+            return Ok(0);
+        }
         let fail = |rule, what| broken(rule, cause, what).map(|()| 0);
         let Some(heard) = heard else {
             let what = format!(

@@ -11,7 +11,7 @@ pub(super) fn skipped(trace: &Trace, has_unclear_resets: bool) -> Vec<Skipped> {
     let has = |body: Body| trace.messages.iter().any(|message| message.body == body);
     let lacks_last = has(Body::RequestVote { last: None });
     let lacks_index = has(Body::AppendEntriesReply { success: true, match_index: None });
-    let gaps: [(bool, &str, &[Rule]); 20] = [
+    let gaps: [(bool, &str, &[Rule]); 22] = [
         (given.membership, "the membership changes", &[WinElection, CommitMajority, CommitOwnTerm]),
         (!given.vote, "no state has `votedFor`", &[OneVote, VoteOnRequest, Persist, ResetTimer]),
         (
@@ -28,6 +28,8 @@ pub(super) fn skipped(trace: &Trace, has_unclear_resets: bool) -> Vec<Skipped> {
                 CommitOwnTerm,
                 Persist,
                 Snapshot,
+                KeepSnapshot,
+                StartIndex,
                 LeaderAppendOnly,
                 LogMatching,
                 LeaderCompleteness,
@@ -47,8 +49,16 @@ pub(super) fn skipped(trace: &Trace, has_unclear_resets: bool) -> Vec<Skipped> {
                 StateMachineSafety,
             ],
         ),
-        (given.log && !given.commands, "no entry has a `command`", &[LogMatching, Apply]),
-        (!given.sends, "there is no `send` event", &[RequestFields, ConsistencyCheck, Persist]),
+        (
+            given.log && !given.commands,
+            "no entry has a `command`",
+            &[LogMatching, Apply, StartIndex],
+        ),
+        (
+            !given.sends,
+            "there is no `send` event",
+            &[ReadReply, RequestFields, ConsistencyCheck, Persist],
+        ),
         (!given.vote_requests, "no RequestVote is received", &[VoteOnRequest, UpToDate]),
         (!given.vote_replies, "no RequestVoteReply is received", &[AdoptTerm, WinElection]),
         (
@@ -78,6 +88,12 @@ pub(super) fn skipped(trace: &Trace, has_unclear_resets: bool) -> Vec<Skipped> {
             &[Apply],
         ),
         (given.compaction && !given.snapshots, "no InstallSnapshot is received", &[Snapshot]),
+        (
+            given.compaction && !given.snapshot_bytes,
+            "no state has `snapshotBytes`",
+            &[KeepSnapshot],
+        ),
+        (!given.propose, "there is no `propose` event", &[StartIndex]),
         (!given.restart, "no node restarts", &[Persist]),
     ];
     let open = gaps.into_iter().filter(|(is_open, ..)| *is_open);

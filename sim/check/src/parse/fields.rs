@@ -16,7 +16,11 @@ const LABEL_CHARS_MAX: usize = 24;
 const KNOWN: &str = "node event time at term currentTerm role votedFor commitIndex log firstIndex \
     matchIndex nextIndex from to type index command lastLogIndex lastLogTerm voteGranted preVote \
     requestTerm prevLogIndex prevLogTerm entries leaderCommit success lastIncludedIndex \
-    lastIncludedTerm leaderId candidateId";
+    lastIncludedTerm leaderId candidateId snapshotBytes";
+
+pub(super) fn is_known(key: &str) -> bool {
+    KNOWN.split(' ').any(|known| is_same_name(key, known))
+}
 
 /// A JSON object whose keys are matched loosely, so that a program can print its own structs.
 #[derive(Clone, Copy)]
@@ -27,7 +31,7 @@ pub(super) struct Fields<'a> {
 }
 
 /// Whether two names are equal apart from case and punctuation.
-fn is_same_name(a: &str, b: &str) -> bool {
+pub(super) fn is_same_name(a: &str, b: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(u8::is_ascii_alphanumeric).map(|byte| byte.to_ascii_lowercase())
     }
@@ -101,7 +105,6 @@ impl<'a> Fields<'a> {
     /// The error for an absent field. It lists the line's unknown fields, since one of them is
     /// usually the same field under another name.
     pub(super) fn missing(self, name: &str, expected: &str) -> String {
-        let is_known = |key: &&String| KNOWN.split(' ').any(|known| is_same_name(key, known));
         let unknown = self.object.keys().filter(|key| !is_known(key)).take(6);
         let unknown = Vec::from_iter(unknown.map(|key| format!("`{}`", label(key))));
         let mut error = format!("expected the field `{name}`, with {expected}");

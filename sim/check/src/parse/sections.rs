@@ -3,8 +3,9 @@
 //! The lines of `go test`, and of the course labs that use it, are understood in full. For Python,
 //! Rust and Java, this recognizes the lines that report a result or an uncaught error.
 
+use super::ParseError;
 use super::fields::printable;
-use super::{EVENTS, ParseError, event_names};
+use super::lines::{EVENTS, damage, event_names};
 use crate::trace::{Failure, Test};
 use std::borrow::Cow;
 use std::mem;
@@ -164,7 +165,10 @@ impl<'a> Splitter<'a> {
                         splitter.other_line(offset, before);
                     }
                 }
-                None => splitter.other_line(offset, line.trim_end()),
+                None => {
+                    splitter.current.has_events |= damage(line).is_some();
+                    splitter.other_line(offset, line.trim_end());
+                }
             }
             offset += line.len();
             splitter.current.lines.end += 1;

@@ -46,6 +46,10 @@ struct Progress {
     refusals_sent: usize,
     refusals_by_index: BTreeMap<u64, usize>,
     refusals_received: usize,
+    /// The snapshots that the leader has sent: in all, and of the latest one, with its last index.
+    snapshots_sent: usize,
+    latest_snapshot: (u64, usize),
+    snapshot_replies: usize,
     /// The latest reply, if the leader has sent no request since.
     fresh_reply: Option<usize>,
     /// The step and the last index of the latest request that was not a heartbeat.
@@ -67,6 +71,17 @@ impl Progress {
     fn knows_of_refusal(&self, prev_index: u64) -> bool {
         let of_this = self.refusals_by_index.get(&prev_index).copied().unwrap_or(0);
         self.refusals_received > self.refusals_sent - of_this && of_this > 0
+    }
+
+    fn send_snapshot(&mut self, index: u64) {
+        let earlier = if self.latest_snapshot.0 == index { self.latest_snapshot.1 } else { 0 };
+        self.latest_snapshot = (index, earlier + 1);
+        self.snapshots_sent += 1;
+    }
+
+    /// Whether the leader has certainly received a reply to its latest snapshot.
+    fn knows_of_snapshot(&self) -> bool {
+        self.snapshot_replies > self.snapshots_sent - self.latest_snapshot.1
     }
 }
 
@@ -233,6 +248,10 @@ impl Replication {
                 progress.refusals_received += 1;
                 return;
             }
+            Body::InstallSnapshotReply => {
+                progress.snapshot_replies += 1;
+                return;
+            }
             _ => return,
         };
         let is_repeated = index == progress.acknowledged;
@@ -286,7 +305,10 @@ impl Replication {
         }
         let (index, is_snapshot) = match request.body {
             Body::AppendEntries { prev: Some(prev), .. } => (prev.index, false),
-            Body::InstallSnapshot { last } => (last.index, true),
+            Body::InstallSnapshot { last } => {
+                progress.send_snapshot(last.index);
+                (last.index, true)
+            }
             _ => return,
         };
         if !is_snapshot && request.commit >= commit.min(request.last_index()) {
@@ -306,13 +328,13 @@ impl Replication {
                 observe(Cause::CommitNotShared, step, what)
             });
         }
-        let was_refused = matches!(
-            moment.trace.message(reply).map(|reply| &reply.body),
-            Some(Body::AppendEntriesReply { success: false, .. })
-        );
+        let answer = moment.trace.message(reply).map(|reply| &reply.body);
+        let was_refused = matches!(answer, Some(Body::AppendEntriesReply { success: false, .. }));
         let has_snapshot = |peer: &super::Node| peer.log.base().index >= index;
         let stuck = if is_snapshot {
-            let is_installed = moment.nodes.get(&peer).is_some_and(has_snapshot);
+            let is_installed = answer == Some(&Body::InstallSnapshotReply)
+                && progress.knows_of_snapshot()
+                && moment.nodes.get(&peer).is_some_and(has_snapshot);
             is_installed.then_some("sending the snapshot that it already has, up to entry")
         } else if was_refused {
             let is_known = progress.knows_of_refusal(index);

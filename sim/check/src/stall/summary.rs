@@ -3,7 +3,7 @@
 use super::{Action, Moment, Node, Nodes};
 use crate::describe::{count, duration};
 use crate::report::{Fact, Stall};
-use crate::trace::{Body, Event, NodeId, Role, Trace};
+use crate::trace::{Body, Event, Message, NodeId, Role, Trace};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A node counts as unreachable once this many messages in a row have not arrived.
@@ -28,6 +28,11 @@ pub(super) struct Summary {
     blocked: BTreeSet<NodeId>,
     /// For each node, the AppendEntries that it has refused since it last accepted one.
     refusals: BTreeMap<NodeId, Streak>,
+    /// For each node, the latest `prevLogIndex` that it has received, and how often in a row that
+    /// has fallen by exactly 1.
+    backtracking: BTreeMap<NodeId, (u64, usize)>,
+    /// The latest index that each node has applied since it started.
+    applied: BTreeMap<NodeId, u64>,
     /// The longest time between two requests of a leader to one peer, with the first of them.
     longest_gap: Option<(f64, usize)>,
     latest_requests: BTreeMap<(NodeId, NodeId), (u64, usize)>,
@@ -126,6 +131,8 @@ impl Summary {
             undelivered: BTreeMap::new(),
             blocked: BTreeSet::new(),
             refusals: BTreeMap::new(),
+            backtracking: BTreeMap::new(),
+            applied: BTreeMap::new(),
             longest_gap: None,
             latest_requests: BTreeMap::new(),
         }
@@ -155,6 +162,22 @@ impl Summary {
                 self.blocked.remove(&moment.id);
             }
             Action::Other(Event::Blocked) => _ = self.blocked.insert(moment.id),
+            _ => {}
+        }
+        match moment.action {
+            Action::Receive(Message {
+                body: Body::AppendEntries { prev: Some(prev), .. }, ..
+            }) => {
+                let (latest, steps) = self.backtracking.entry(moment.id).or_default();
+                if prev.index != *latest {
+                    *steps = if prev.index + 1 == *latest { *steps + 1 } else { 0 };
+                    *latest = prev.index;
+                }
+            }
+            Action::Other(Event::Apply { index, .. } | Event::ApplySnapshot { index }) => {
+                self.applied.insert(moment.id, *index);
+            }
+            Action::Other(Event::Start) => _ = self.applied.remove(&moment.id),
             _ => {}
         }
         if moment.step > self.stall_start() {
@@ -212,6 +235,7 @@ impl Summary {
         };
         let (up, down): (Vec<NodeId>, Vec<NodeId>) = nodes.keys().copied().partition(is_up);
         facts.extend(describe_leader(trace, nodes, &up));
+        facts.extend(self.describe_applied(nodes, &up));
         if !down.is_empty() {
             let text = format!("At the end, {} down.", subject(&down));
             facts.push(Fact { step: None, text });
@@ -235,11 +259,14 @@ impl Summary {
         facts.extend(silent);
         for (id, Streak { first_step, length }) in &self.refusals {
             if *length >= REFUSALS_MIN && up.contains(id) {
-                let text = format!(
-                    "Node {id} has refused {length} AppendEntries in a row from {} on. A leader \
-                     that goes back one entry at a time may be too slow for a test (§5.3).",
+                let mut text = format!(
+                    "Node {id} has refused {length} AppendEntries in a row from {} on.",
                     trace.line(*first_step)
                 );
+                if self.backtracking.get(id).is_some_and(|(_, steps)| steps + 1 >= REFUSALS_MIN) {
+                    text += " Its leader goes back one entry at a time, which may be too slow for \
+                             a test (§5.3).";
+                }
                 facts.push(Fact { step: Some(*first_step), text });
             }
         }
@@ -252,6 +279,19 @@ impl Summary {
             facts.push(Fact { step: Some(step), text });
         }
         Stall { step: self.stall_start(), facts }
+    }
+
+    /// Says so if Raft has nothing left to do.
+    fn describe_applied(&self, nodes: &Nodes, up: &[NodeId]) -> Option<Fact> {
+        let last = up.iter().map(|id| nodes[id].log.last().index).max().filter(|last| *last > 0)?;
+        up.iter().all(|id| self.applied.get(id) == Some(&last)).then(|| Fact {
+            step: None,
+            text: format!(
+                "Every running node has applied the whole log, up to entry {last}. If the test \
+                 waits for one of these entries, look at what the service was told: the index \
+                 that Start returns, and the index and the command in each ApplyMsg."
+            ),
+        })
     }
 
     fn describe_elections(&self, trace: &Trace, end: usize) -> Fact {

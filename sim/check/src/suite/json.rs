@@ -57,6 +57,10 @@ impl Run {
             let rules = Vec::from_iter(skipped.rules.iter().map(|rule| rule.id()));
             json!({ "rules": rules, "reason": skipped.reason })
         });
+        let unread = trace.unread.iter().zip(self.unread()).map(|(unread, what)| {
+            let file = &trace.files[unread.file];
+            json!({ "file": file, "line": unread.line, "count": unread.count, "what": what })
+        });
         json!({
             "verdict": self.verdict().name(),
             "test": trace.test.name,
@@ -67,6 +71,7 @@ impl Run {
             "violations": violations,
             "remarks": Vec::from_iter(remarks),
             "stall": stall,
+            "unread": Vec::from_iter(unread),
             "skipped": Vec::from_iter(skipped),
             "notes": report.notes,
         })

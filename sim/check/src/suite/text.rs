@@ -1,6 +1,6 @@
 //! The report for a terminal.
 
-use super::{Run, Suite, Verdict};
+use super::{Run, Suite, UNREAD_LINE, Verdict};
 use crate::describe::count;
 use crate::report::Skipped;
 use crate::trace::{Failure, Trace};
@@ -22,7 +22,7 @@ impl Suite {
         for run in &self.runs {
             if self.runs.len() == 1 {
                 run.write(String::new(), &mut paragraphs);
-            } else if run.report.lead().is_some() {
+            } else if run.report.lead().is_some() || run.verdict() != Verdict::Ok {
                 run.write(format!("=== {}\n", run.name()), &mut paragraphs);
             }
         }
@@ -46,6 +46,7 @@ impl Run {
         let mut headline = match self.verdict() {
             Verdict::Ok => "OK: no rule is broken".to_owned(),
             Verdict::Failed => "FAILED: the test has failed, although no rule is broken".to_owned(),
+            Verdict::Incomplete => "INCOMPLETE: some events could not be read".to_owned(),
             Verdict::Broken => format!("BROKEN: {}", count(violations, "rule")),
         };
         if !self.report.remarks.is_empty() {
@@ -62,6 +63,27 @@ impl Run {
             opening += &format!("\n{}", quote_failure(trace, failure));
         }
         paragraphs.push(opening);
+        if !trace.unread.is_empty() {
+            paragraphs.push(format!(
+                "{}\nThe check ends there. Print each event with one call. If such lines are your \
+                 own output, pass `--allow {UNREAD_LINE}`.",
+                self.unread().join("\n")
+            ));
+        }
+        paragraphs.push(self.findings_text());
+        let violation = report.violations.first().map(|violation| violation.rule.lesson());
+        if let Some(lesson) = violation.or(report.remarks.first().map(|first| first.cause.lesson()))
+        {
+            paragraphs.push(format!(
+                "Drop the trace on the page to replay it. The lesson is #learn/{lesson}."
+            ));
+        }
+    }
+
+    /// The violations, the remarks and how the run ends, as paragraphs for a terminal.
+    pub fn findings_text(&self) -> String {
+        let Self { trace, report } = self;
+        let mut paragraphs = Vec::new();
         for (position, violation) in report.violations.iter().enumerate() {
             if position == 1 {
                 paragraphs.push("The following may be consequences of the first mistake.".into());
@@ -94,13 +116,7 @@ impl Run {
             let facts = stall.facts.iter().map(|fact| format!("\n  {}", fact.text));
             paragraphs.push(format!("How the run ends:{}", String::from_iter(facts)));
         }
-        let violation = report.violations.first().map(|violation| violation.rule.lesson());
-        if let Some(lesson) = violation.or(report.remarks.first().map(|first| first.cause.lesson()))
-        {
-            paragraphs.push(format!(
-                "Drop the trace on the page to replay it. The lesson is #learn/{lesson}."
-            ));
-        }
+        paragraphs.join("\n\n")
     }
 }
 
