@@ -8,6 +8,8 @@
 //
 //	rf.peers = rf.startTrace(peers, me, &applyCh) // in Make; was rf.peers = peers
 //
+// If Make builds Raft as a literal, take peers out of it, and pass &rf.applyCh right after it.
+//
 // Then write the function that returns your state. It is called with the lock held.
 //
 //	func (rf *Raft) traceState() TraceState {
@@ -33,6 +35,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unsafe"
 )
 
 // traceNames translates the names of your RPCs and their fields into those of Figure 2, if they
@@ -51,6 +54,12 @@ type TraceState struct {
 	// snapshot.
 	Log        interface{}
 	FirstIndex int
+
+	// If you keep terms and commands in two slices, Log is the first, and Commands the second.
+	Commands interface{}
+
+	// Set this if your first entry has index 0, so that you add 1 for Start and for an ApplyMsg.
+	CountsFromZero bool
 
 	// The last entry in the snapshot, once you have snapshots.
 	LastIncludedIndex, LastIncludedTerm int
@@ -101,12 +110,25 @@ type tracer struct {
 	// What the latest state line said.
 	hasState    bool
 	hasReceived bool
-	summary     string
+	summary     traceSummary
+	matchIndex  []int
+	nextIndex   []int
 	timer       interface{}
 	firstIndex  int
 	terms       []int64
 	lastCommand interface{}
+
+	// Where Raft has its persister, if it has one.
+	persister reflect.Value
 }
+
+// traceSummary has the parts of a state that can be compared at once.
+type traceSummary struct {
+	role                                                      string
+	term, vote, commit, snapshot, snapshotTerm, snapshotBytes int
+}
+
+type tracePersister interface{ SnapshotSize() int }
 
 type traceHandler struct {
 	receipt    traceFields // nil once it is written
@@ -136,6 +158,7 @@ func (rf *Raft) startTrace(peers interface{}, me int, applyCh interface{}) []*Tr
 		t = &tracer{rf: rf, node: me, handlers: map[string]*traceHandler{}}
 		t.heldReplies = map[string]*traceHeldReply{}
 		t.makeName = traceCallers().ownFrame().Function
+		t.persister = traceFindPersister(reflect.ValueOf(rf).Elem())
 		if earlier, found := tracers.Load(me); found {
 			earlier.(*tracer).stop()
 		}
@@ -152,6 +175,30 @@ func (rf *Raft) startTrace(peers interface{}, me int, applyCh interface{}) []*Tr
 		traced[peer] = &TracedPeer{ends.Index(peer).Interface().(traceEnd), peer, t}
 	}
 	return traced
+}
+
+// traceStart is optional. Wrap the results of Start in it, and the checker compares them with the log:
+//
+//	return rf.traceStart(command, index, term, isLeader)
+func (rf *Raft) traceStart(command interface{}, index, term int, isLeader bool) (int, int, bool) {
+	if t := rf.mu.tracer; t != nil && isLeader {
+		if text := traceText(reflect.ValueOf(command)); text != nil {
+			shifted := int64(index) - atomic.LoadInt64(&traceIndexShift)
+			t.event("propose", traceFields{"index": shifted, "term": term, "command": text})
+		}
+	}
+	return index, term, isLeader
+}
+
+// traceFindPersister returns the field itself, which Make may not have set yet.
+func traceFindPersister(raft reflect.Value) reflect.Value {
+	for index := 0; index < raft.NumField(); index++ {
+		field := raft.Field(index)
+		if field.Kind() == reflect.Ptr && field.Type().Implements(reflect.TypeOf((*tracePersister)(nil)).Elem()) {
+			return reflect.NewAt(field.Type(), unsafe.Pointer(field.UnsafeAddr())).Elem()
+		}
+	}
+	return reflect.Value{}
 }
 
 func (t *tracer) stop() {
@@ -224,7 +271,7 @@ func (t *tracer) locked(goroutine string, stack traceStack) {
 	t.acquisitions++
 	// The first state must be the one from the disk, which Make may not have read yet.
 	if !t.hasState && !stack.contains(t.makeName) {
-		t.writeState(nil)
+		t.writeState(traceStack{})
 	}
 	if handler := t.handlers[goroutine]; handler != nil {
 		t.handlersLock = true
@@ -269,32 +316,37 @@ func (t *tracer) writeState(stack traceStack) {
 		return
 	}
 	state := t.rf.traceState()
+	summary := traceSummary{state.Role, state.Term, state.VotedFor, state.CommitIndex,
+		state.LastIncludedIndex, state.LastIncludedTerm, -1}
+	hasSnapshot := state.LastIncludedIndex > 0 || (state.CountsFromZero && state.LastIncludedTerm > 0)
+	if hasSnapshot && t.persister.IsValid() && !t.persister.IsNil() {
+		summary.snapshotBytes = t.persister.Interface().(tracePersister).SnapshotSize()
+	}
+	if !strings.EqualFold(state.Role, "leader") {
+		state.MatchIndex, state.NextIndex = nil, nil
+	}
+	same, isLogChanged := t.compareLog(state)
+	isReset := t.hasState && !reflect.DeepEqual(state.Timer, t.timer)
+	isChanged := !t.hasState || summary != t.summary || isLogChanged || isReset ||
+		!traceEqual(state.MatchIndex, t.matchIndex) || !traceEqual(state.NextIndex, t.nextIndex)
+	if !isChanged && !t.hasReceived {
+		return
+	}
 	fields := traceFields{"term": state.Term, "role": state.Role, "votedFor": state.VotedFor}
-	if strings.EqualFold(state.Role, "leader") {
+	if state.MatchIndex != nil || state.NextIndex != nil {
 		fields["matchIndex"] = state.MatchIndex
 		fields["nextIndex"] = state.NextIndex
 	}
-	if state.LastIncludedIndex > 0 {
+	if hasSnapshot {
 		fields["lastIncludedIndex"] = state.LastIncludedIndex
 		fields["lastIncludedTerm"] = state.LastIncludedTerm
 	}
+	if summary.snapshotBytes >= 0 {
+		fields["snapshotBytes"] = summary.snapshotBytes
+	}
 	if state.Log != nil {
 		fields["commitIndex"] = state.CommitIndex
-		log := reflect.ValueOf(state.Log)
-		if log.Kind() != reflect.Slice {
-			panic("trace: Log in traceState must be the slice of your entries")
-		}
-		// A log with a dummy entry is never empty.
-		if state.FirstIndex == 0 && (log.Len() == 0 || state.CommitIndex < 0) {
-			atomic.StoreInt64(&traceIndexShift, 1)
-		}
-	}
-	summary := fmt.Sprint(fields)
-	isLogChanged := state.Log != nil && t.addLog(fields, state)
-	isReset := t.hasState && !reflect.DeepEqual(state.Timer, t.timer)
-	isChanged := summary != t.summary || isLogChanged || isReset
-	if !isChanged && !t.hasReceived {
-		return
+		t.addLog(fields, state, same)
 	}
 	// A handler may pass its request to another goroutine, and never take the lock itself.
 	if isChanged && t.hasState && !t.handlersLock {
@@ -312,61 +364,100 @@ func (t *tracer) writeState(stack traceStack) {
 	t.hasState = true
 	t.hasReceived = false
 	t.summary = summary
+	t.matchIndex = append(t.matchIndex[:0], state.MatchIndex...)
+	t.nextIndex = append(t.nextIndex[:0], state.NextIndex...)
 	t.timer = state.Timer
 }
 
-// addLog adds the entries that differ from the latest state's, and returns whether the log does.
-func (t *tracer) addLog(fields traceFields, state TraceState) bool {
+func traceEqual(a, b []int) bool {
+	for position := 0; position < len(a) && len(a) == len(b); position++ {
+		if a[position] != b[position] {
+			return false
+		}
+	}
+	return len(a) == len(b)
+}
+
+// compareLog returns how many entries are as in the latest state, and whether the log has changed.
+func (t *tracer) compareLog(state TraceState) (same int, isChanged bool) {
+	if state.Log == nil {
+		return 0, false
+	}
 	log := reflect.ValueOf(state.Log)
-	terms := traceTerms(log)
-	same := 0
-	for t.hasState && state.FirstIndex == t.firstIndex && same < len(terms) &&
-		same < len(t.terms) && terms[same] == t.terms[same] {
+	if log.Kind() != reflect.Slice {
+		panic("trace: Log in traceState must be the slice of your entries, or of their terms")
+	}
+	// A log with a dummy entry is never empty.
+	if state.CountsFromZero || (state.FirstIndex == 0 && (log.Len() == 0 || state.CommitIndex < 0)) {
+		atomic.StoreInt64(&traceIndexShift, 1)
+	}
+	termAt := traceTermReader(log)
+	for t.hasState && state.FirstIndex == t.firstIndex && same < log.Len() &&
+		same < len(t.terms) && termAt(same) == t.terms[same] {
 		same++
 	}
 	// Comparing all commands would be slow. The last one shows whether the entries have moved.
-	if same > 0 && same == len(t.terms) && traceCommand(log.Index(same-1)) != t.lastCommand {
+	if same > 0 && same == len(t.terms) && !reflect.DeepEqual(state.command(same-1), t.lastCommand) {
 		same = 0
 	}
+	return same, same < log.Len() || same < len(t.terms)
+}
+
+// addLog adds the entries from position `same` on.
+func (t *tracer) addLog(fields traceFields, state TraceState, same int) {
+	log := reflect.ValueOf(state.Log)
+	termAt := traceTermReader(log)
 	entries := []traceFields{}
-	for position := same; position < len(terms); position++ {
-		command := traceCommand(log.Index(position))
-		entries = append(entries, traceFields{"term": terms[position], "command": command})
+	t.firstIndex, t.terms = state.FirstIndex, t.terms[:same]
+	for position := same; position < log.Len(); position++ {
+		t.terms = append(t.terms, termAt(position))
+		command := traceText(reflect.ValueOf(state.command(position)))
+		entries = append(entries, traceFields{"term": termAt(position), "command": command})
+	}
+	if log.Len() > 0 {
+		t.lastCommand = state.command(log.Len() - 1)
 	}
 	fields["firstIndex"] = state.FirstIndex + same
 	fields["log"] = entries
-	isChanged := same < len(terms) || same < len(t.terms)
-	if isChanged && len(terms) > 0 {
-		t.lastCommand = traceCommand(log.Index(len(terms) - 1))
-	}
-	t.firstIndex = state.FirstIndex
-	t.terms = terms
-	return isChanged
 }
 
-func traceTerms(entries reflect.Value) []int64 {
-	terms := make([]int64, entries.Len())
-	termField := -1
-	for position := range terms {
+// command returns the command at a position of the log, or nil.
+func (state TraceState) command(position int) interface{} {
+	command := traceField(reflect.ValueOf(state.Log).Index(position), "command")
+	if commands := reflect.ValueOf(state.Commands); commands.IsValid() && position < commands.Len() {
+		command = commands.Index(position)
+	}
+	if !command.IsValid() || !command.CanInterface() {
+		return nil
+	}
+	return command.Interface()
+}
+
+// traceTermReader reads a slice of entries, or of terms.
+func traceTermReader(entries reflect.Value) func(position int) int64 {
+	kind := entries.Type().Elem()
+	if kind.Kind() == reflect.Ptr {
+		kind = kind.Elem()
+	}
+	if kind.Kind() != reflect.Struct {
+		return func(position int) int64 { return traceNumber(entries.Index(position)) }
+	}
+	termField := traceFieldIndex(kind, "term")
+	return func(position int) int64 {
 		entry := reflect.Indirect(entries.Index(position))
 		if !entry.IsValid() {
-			continue // A dummy entry may be a nil pointer.
-		}
-		if termField < 0 {
-			termField = traceFieldIndex(entry.Type(), "term")
+			return 0 // A dummy entry may be a nil pointer.
 		}
 		if termField < 0 {
 			panic("trace: a log entry has no field Term; add its name to traceNames")
 		}
-		terms[position] = traceNumber(entry.Field(termField))
+		return traceNumber(entry.Field(termField))
 	}
-	return terms
 }
 
-// traceCommand returns a short text for the Command of an entry or of an ApplyMsg, or nil. It is
-// the same at every node, although gob turns empty slices and maps into nil.
-func traceCommand(owner reflect.Value) interface{} {
-	command := traceField(owner, "command")
+// traceText returns a short text for a command, or nil. It is the same at every node, although gob
+// turns empty slices and maps into nil.
+func traceText(command reflect.Value) interface{} {
 	if !command.IsValid() || !command.CanInterface() || command.Interface() == nil {
 		return nil
 	}
@@ -399,12 +490,32 @@ type TracedPeer struct {
 	tracer *tracer
 }
 
-// TracedMessage carries the arguments or the reply of one of your RPCs.
-type TracedMessage struct {
-	Method string
-	From   int
-	Body   []byte
+// TracedReply carries the reply of one of your RPCs.
+type TracedReply struct {
+	TracedBody []byte
 }
+
+// traceResponse returns a pointer to a struct into which labgob can decode a TracedReply. It also
+// has the types of your messages, and the fields of your reply, because labgob warns if one of them
+// is lower-case, or has a value before the call.
+func traceResponse(args, reply interface{}) reflect.Value {
+	own := reflect.Indirect(reflect.ValueOf(reply))
+	key := [2]reflect.Type{reflect.TypeOf(args), own.Type()}
+	kind, isKnown := traceResponseTypes.Load(key)
+	if !isKnown {
+		fields := []reflect.StructField{{Name: "TracedBody", Type: reflect.TypeOf([]byte{})},
+			{Name: "TracedArgs", Type: reflect.SliceOf(key[0])}, {Name: "TracedReply", Type: reflect.SliceOf(key[1])}}
+		for index := 0; own.Kind() == reflect.Struct && index < own.NumField(); index++ {
+			if field := own.Type().Field(index); field.PkgPath == "" {
+				fields = append(fields, reflect.StructField{Name: field.Name, Type: field.Type})
+			}
+		}
+		kind, _ = traceResponseTypes.LoadOrStore(key, reflect.StructOf(fields))
+	}
+	return reflect.New(kind.(reflect.Type))
+}
+
+var traceResponseTypes sync.Map
 
 func (p *TracedPeer) Call(method string, args interface{}, reply interface{}) bool {
 	t := p.tracer
@@ -412,21 +523,28 @@ func (p *TracedPeer) Call(method string, args interface{}, reply interface{}) bo
 		return p.end.Call(method, args, reply)
 	}
 	service := method[:strings.LastIndex(method, ".")+1]
-	request := TracedMessage{method[len(service):], t.node, traceEncode(args)}
-	fields := traceRequest(request.Method, reflect.ValueOf(args))
+	// gob sends a slice of bytes without a description of its type.
+	request := append([]byte(fmt.Sprintf("%d %s\n", t.node, method[len(service):])), traceEncode(args)...)
+	fields := traceRequest(method[len(service):], reflect.ValueOf(args))
 	place := traceCallers().place()
 	t.event("send", fields.with("to", p.peer).with("at", place))
-	var response TracedMessage
-	if !p.end.Call(service+"TracedCall", &request, &response) {
+	response := traceResponse(args, reply)
+	for own, index := reflect.Indirect(reflect.ValueOf(reply)), 3; index < response.Elem().NumField(); index++ {
+		response.Elem().Field(index).Set(own.FieldByName(response.Elem().Type().Field(index).Name))
+	}
+	if !p.end.Call(service+"TracedCall", &request, response.Interface()) {
 		return false
 	}
-	traceMust(gob.NewDecoder(bytes.NewReader(response.Body)).Decode(reply))
+	traceMust(gob.NewDecoder(bytes.NewReader(response.Elem().Field(0).Bytes())).Decode(reply))
 	receipt := traceReply(fields, reflect.ValueOf(reply)).with("from", p.peer).with("at", place)
 	requestTerm, _ := fields["term"].(int64)
 	replyTerm, _ := receipt["term"].(int64)
-	goroutine := traceGoroutine()
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	goroutine := ""
+	if replyTerm > requestTerm || len(t.heldReplies) > 0 {
+		goroutine = traceGoroutine()
+	}
 	t.writeHeldReply(goroutine)
 	t.heldReplies[goroutine] = &traceHeldReply{receipt: receipt}
 	// Any other reply may be counted without the lock, so it has to be written now.
@@ -437,31 +555,36 @@ func (p *TracedPeer) Call(method string, args interface{}, reply interface{}) bo
 }
 
 // TracedCall is the RPC handler that calls yours.
-func (rf *Raft) TracedCall(request *TracedMessage, response *TracedMessage) {
-	method := reflect.ValueOf(rf).MethodByName(request.Method)
+func (rf *Raft) TracedCall(request *[]byte, response *TracedReply) {
+	var from int
+	var name string
+	body := bytes.NewBuffer(*request)
+	_, err := fmt.Fscanln(body, &from, &name)
+	traceMust(err)
+	method := reflect.ValueOf(rf).MethodByName(name)
 	if !method.IsValid() {
-		panic("trace: Raft has no exported method " + request.Method)
+		panic("trace: Raft has no exported method " + name)
 	}
 	args := reflect.New(method.Type().In(0))
 	reply := reflect.New(method.Type().In(1).Elem())
-	traceMust(gob.NewDecoder(bytes.NewReader(request.Body)).DecodeValue(args))
-	fields := traceRequest(request.Method, args.Elem())
+	traceMust(gob.NewDecoder(body).DecodeValue(args))
+	fields := traceRequest(name, args.Elem())
 
 	t := rf.mu.tracer
 	goroutine := traceGoroutine()
-	handler := &traceHandler{receipt: fields.with("from", request.From)}
+	handler := &traceHandler{receipt: fields.with("from", from)}
 	t.mu.Lock()
 	t.handlers[goroutine] = handler
 	t.mu.Unlock()
 
 	method.Call([]reflect.Value{args.Elem(), reply})
 
-	response.Body = traceEncode(reply.Interface())
+	response.TracedBody = traceEncode(reply.Interface())
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.handlers, goroutine)
 	t.writeReceipt(handler)
-	sent := traceReply(fields, reply).with("to", request.From)
+	sent := traceReply(fields, reply).with("to", from)
 	if handler.unlockedAt != "" {
 		sent["at"] = handler.unlockedAt
 	}
@@ -481,7 +604,11 @@ func traceRequest(method string, args reflect.Value) traceFields {
 	case strings.Contains(name, "append"):
 		fields["type"] = "AppendEntries"
 		if entries := traceField(args, "entries"); entries.Kind() == reflect.Slice {
-			fields["entries"] = traceTerms(entries)
+			terms, termAt := make([]int64, entries.Len()), traceTermReader(entries)
+			for position := range terms {
+				terms[position] = termAt(position)
+			}
+			fields["entries"] = terms
 		}
 	case strings.Contains(name, "prevote"):
 		fields["type"] = "PreVote"
@@ -514,14 +641,19 @@ func traceReply(request traceFields, reply reflect.Value) traceFields {
 func traceScalars(message reflect.Value) traceFields {
 	message = reflect.Indirect(message)
 	fields := traceFields{}
-	for index := 0; index < message.NumField(); index++ {
+	for index := 0; message.Kind() == reflect.Struct && index < message.NumField(); index++ {
 		field := message.Type().Field(index)
 		if field.PkgPath != "" {
-			panic("trace: RPCs do not carry lower-case fields, such as " + field.Name)
+			continue // RPCs do not carry lower-case fields.
 		}
 		name := field.Name
-		if known, found := traceKnownFields[traceName(name)]; found {
+		if translated, found := traceNames[name]; found {
+			name = translated
+		}
+		if known, found := traceKnownFields[strings.ToLower(name)]; found {
 			name = known
+		} else if traceOwnFields[strings.ToLower(name)] {
+			name = "own" + name
 		}
 		switch value := message.Field(index); {
 		case value.Kind() == reflect.Bool:
@@ -537,6 +669,10 @@ func traceScalars(message reflect.Value) traceFields {
 
 var traceKnownFields = map[string]string{"term": "term", "prevlogindex": "prevLogIndex",
 	"matchindex": "matchIndex", "prevote": "preVote", "isprevote": "preVote"}
+
+// The checker ignores case, so it would take a field with one of these names for the kit's own.
+var traceOwnFields = map[string]bool{"node": true, "event": true, "time": true, "type": true,
+	"from": true, "to": true, "requestterm": true}
 
 func (fields traceFields) with(name string, value interface{}) traceFields {
 	copied := traceFields{name: value}
@@ -566,7 +702,7 @@ func (t *tracer) interceptApplies(variable reflect.Value) {
 				}
 			} else if valid := traceField(message, "commandvalid"); !valid.IsValid() || valid.Bool() {
 				index := traceNumber(traceField(message, "commandindex")) - shift
-				t.event("apply", traceFields{"index": index, "command": traceCommand(message)})
+				t.event("apply", traceFields{"index": index, "command": traceText(traceField(message, "command"))})
 			}
 			service.Send(message)
 		}
@@ -647,18 +783,28 @@ func traceName(name string) string {
 	return strings.ToLower(name)
 }
 
+type traceFieldKey struct {
+	owner reflect.Type
+	name  string
+}
+
+var traceFieldIndexes sync.Map
+
 func traceFieldIndex(owner reflect.Type, name string) int {
-	for index := 0; index < owner.NumField(); index++ {
-		if traceName(owner.Field(index).Name) == name {
-			return index
-		}
+	if index, isKnown := traceFieldIndexes.Load(traceFieldKey{owner, name}); isKnown {
+		return index.(int)
 	}
-	return -1
+	index := owner.NumField() - 1
+	for index >= 0 && traceName(owner.Field(index).Name) != name {
+		index--
+	}
+	traceFieldIndexes.Store(traceFieldKey{owner, name}, index)
+	return index
 }
 
 // traceField returns the field of a struct that has this name in lower case, or the zero Value.
 func traceField(owner reflect.Value, name string) reflect.Value {
-	if owner = reflect.Indirect(owner); owner.IsValid() {
+	if owner = reflect.Indirect(owner); owner.Kind() == reflect.Struct {
 		if index := traceFieldIndex(owner.Type(), name); index >= 0 {
 			return owner.Field(index)
 		}
@@ -679,16 +825,16 @@ func traceGoroutine() string {
 	return strings.Fields(string(heading[:runtime.Stack(heading, false)]))[1]
 }
 
-type traceStack []uintptr
+type traceStack [12]uintptr
 
-func traceCallers() traceStack {
-	stack := make(traceStack, 12)
-	return stack[:runtime.Callers(2, stack)]
+func traceCallers() (stack traceStack) {
+	runtime.Callers(2, stack[:])
+	return stack
 }
 
 func (stack traceStack) find(matches func(runtime.Frame) bool) runtime.Frame {
-	frames := runtime.CallersFrames(stack)
-	for hasMore := len(stack) > 0; hasMore; {
+	frames := runtime.CallersFrames(stack[:])
+	for hasMore := stack[0] != 0; hasMore; {
 		var frame runtime.Frame
 		if frame, hasMore = frames.Next(); matches(frame) {
 			return frame
@@ -708,12 +854,18 @@ func (stack traceStack) ownFrame() runtime.Frame {
 
 // place describes that frame, as in "raft.go:88 in RequestVote".
 func (stack traceStack) place() string {
-	frame := stack.ownFrame()
-	if frame.PC == 0 {
-		return ""
+	if place, isKnown := tracePlaces.Load(stack); isKnown {
+		return place.(string)
 	}
-	return fmt.Sprintf("%s:%d in %s", path.Base(frame.File), frame.Line, traceFunction(frame.Function))
+	place := ""
+	if frame := stack.ownFrame(); frame.PC != 0 {
+		place = fmt.Sprintf("%s:%d in %s", path.Base(frame.File), frame.Line, traceFunction(frame.Function))
+	}
+	tracePlaces.Store(stack, place)
+	return place
 }
+
+var tracePlaces sync.Map
 
 var _, traceFile, _, _ = runtime.Caller(0)
 
