@@ -1,0 +1,216 @@
+//go:build go1.25
+
+package huntsim
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+// A queue holds the tasks that wait for something.
+type queue []*Task
+
+func (q *queue) wait() {
+	task := Current()
+	*q = append(*q, task)
+	task.park()
+}
+
+func (q *queue) wakeAll() {
+	for _, task := range *q {
+		task.makeReady()
+	}
+	*q = (*q)[:0]
+}
+
+// A hold is a lock that a task has taken.
+type hold struct {
+	lock     *RWMutex
+	task     *Task
+	isShared bool
+	since    time.Time
+	lockedAt stack
+}
+
+// RWMutex stands for sync.RWMutex. A goroutine that waits for a real lock would stop the clock.
+type RWMutex struct {
+	isLocked bool
+	readers  int
+	// As in Go, a writer that waits keeps new readers out.
+	writersWaiting int
+	waiting        queue
+}
+
+// Mutex stands for sync.Mutex.
+type Mutex struct {
+	lock RWMutex
+}
+
+func (m *Mutex) Lock()         { m.lock.acquire(false) }
+func (m *Mutex) TryLock() bool { return m.lock.try(false) }
+func (m *Mutex) Unlock()       { m.lock.release(false) }
+
+func (m *RWMutex) Lock()                { m.acquire(false) }
+func (m *RWMutex) TryLock() bool        { return m.try(false) }
+func (m *RWMutex) Unlock()              { m.release(false) }
+func (m *RWMutex) RLock()               { m.acquire(true) }
+func (m *RWMutex) TryRLock() bool       { return m.try(true) }
+func (m *RWMutex) RUnlock()             { m.release(true) }
+func (m *RWMutex) RLocker() sync.Locker { return (*readLocker)(m) }
+
+type readLocker RWMutex
+
+func (r *readLocker) Lock()   { (*RWMutex)(r).acquire(true) }
+func (r *readLocker) Unlock() { (*RWMutex)(r).release(true) }
+
+func (m *RWMutex) acquire(isShared bool) {
+	task := Current()
+	if task == nil {
+		m.try(isShared)
+		return
+	}
+	task.waitsForLock = true
+	task.charge(lockWork)
+	task.Dawdle()
+	for !m.try(isShared) {
+		if !isShared {
+			m.writersWaiting++
+		}
+		m.waiting.wait()
+		if !isShared {
+			m.writersWaiting--
+		}
+	}
+	task.waitsForLock = false
+}
+
+func (m *RWMutex) try(isShared bool) bool {
+	if m.isLocked || (isShared && m.writersWaiting > 0) || (!isShared && m.readers > 0) {
+		return false
+	}
+	if isShared {
+		m.readers++
+	} else {
+		m.isLocked = true
+	}
+	if task := Current(); task != nil && task.node != nil {
+		task.locks++
+		task.node.holds = append(task.node.holds, hold{m, task, isShared, time.Now(), nearCallers()})
+		task.writeReceipt()
+	}
+	return true
+}
+
+func (m *RWMutex) release(isShared bool) {
+	if (isShared && m.readers == 0) || (!isShared && !m.isLocked) {
+		panic("sync: unlock of unlocked mutex")
+	}
+	m.free(isShared)
+	task := Current()
+	if task == nil || task.node == nil {
+		return
+	}
+	// Go lets one goroutine release the lock of another.
+	holds := task.node.holds
+	position := slices.IndexFunc(holds, func(it hold) bool { return it.lock == m && it.task == task })
+	if position < 0 {
+		position = slices.IndexFunc(holds, func(it hold) bool { return it.lock == m })
+	}
+	if position >= 0 {
+		holds[position].task.locks--
+		task.node.holds = slices.Delete(holds, position, position+1)
+	}
+	if task.locks == 0 || m == task.node.lock {
+		task.node.observe(task)
+	}
+}
+
+func (m *RWMutex) free(isShared bool) {
+	if isShared {
+		m.readers--
+	} else {
+		m.isLocked = false
+	}
+	m.waiting.wakeAll()
+}
+
+// Cond stands for sync.Cond.
+type Cond struct {
+	L       sync.Locker
+	waiting queue
+}
+
+// NewCond stands for sync.NewCond.
+func NewCond(lock sync.Locker) *Cond {
+	return &Cond{L: lock}
+}
+
+func (c *Cond) Wait() {
+	task := Current()
+	c.waiting = append(c.waiting, task)
+	c.L.Unlock()
+	task.park()
+	task.work, task.isBusy = 0, false
+	c.L.Lock()
+}
+
+func (c *Cond) Signal() {
+	if len(c.waiting) > 0 {
+		c.waiting[0].makeReady()
+		c.waiting = c.waiting[1:]
+	}
+}
+
+func (c *Cond) Broadcast() {
+	c.waiting.wakeAll()
+}
+
+// WaitGroup stands for sync.WaitGroup.
+type WaitGroup struct {
+	count   int
+	waiting queue
+}
+
+func (w *WaitGroup) Add(delta int) {
+	if w.count += delta; w.count < 0 {
+		panic("sync: negative WaitGroup counter")
+	} else if w.count == 0 {
+		w.waiting.wakeAll()
+	}
+}
+
+func (w *WaitGroup) Done() {
+	w.Add(-1)
+}
+
+func (w *WaitGroup) Go(body func()) {
+	w.Add(1)
+	spawn(Current().node, func() {
+		body()
+		w.Done()
+	})
+}
+
+func (w *WaitGroup) Wait() {
+	if w.count > 0 {
+		w.waiting.wait()
+	}
+}
+
+// Once stands for sync.Once.
+type Once struct {
+	hasBegun bool
+	running  WaitGroup
+}
+
+func (o *Once) Do(body func()) {
+	if o.hasBegun {
+		o.running.Wait()
+		return
+	}
+	o.hasBegun = true
+	o.running.Add(1)
+	defer o.running.Done()
+	body()
+}

@@ -1,0 +1,113 @@
+//! What one run of a lab has shown.
+
+use crate::lab::Plan;
+use raft_kv_check::{ParseError, Report, Rule, Suite, Verdict};
+
+pub(crate) struct Outcome {
+    pub plan: Plan,
+    /// All that the run has printed.
+    pub trace: String,
+    /// A run that fails before its first state has no trace to check.
+    pub suite: Result<Suite, ParseError>,
+}
+
+/// What two runs share if they fail in the same way.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Symptom {
+    Broken(Rule),
+    /// The simulator's message, without its numbers.
+    Failed(String),
+    /// The checker refuses the trace, so the simulator has misread the lab's state.
+    Unreadable,
+}
+
+impl Outcome {
+    pub(crate) fn check(plan: Plan, trace: String, allowed: &[&str]) -> Self {
+        let suite = Suite::check(&[(&file_name(plan.seed), &trace)], allowed);
+        Self { plan, trace, suite }
+    }
+
+    pub(crate) fn report(&self) -> Option<&Report> {
+        Some(&self.suite.as_ref().ok()?.runs[0].report)
+    }
+
+    /// `None` if the run has passed.
+    pub(crate) fn symptom(&self) -> Option<Symptom> {
+        if let Some(first) = self.report().and_then(|report| report.violations.first()) {
+            return Some(Symptom::Broken(first.rule));
+        }
+        match (self.failure(), &self.suite) {
+            (Some(message), _) => Some(Symptom::Failed(message.replace(char::is_numeric, ""))),
+            (None, Ok(suite)) if suite.verdict() == Verdict::Ok => None,
+            (None, _) => Some(Symptom::Unreadable),
+        }
+    }
+
+    /// Why the simulator has ended the run.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.after("Fatal: ").next()
+    }
+
+    /// The rest of each line that begins with `prefix`.
+    pub(crate) fn after(&self, prefix: &str) -> impl Iterator<Item = &str> {
+        self.trace.lines().filter_map(move |line| line.strip_prefix(prefix))
+    }
+
+    /// The line and the time of the first violation.
+    pub(crate) fn violation(&self) -> Option<(usize, u64)> {
+        let run = &self.suite.as_ref().ok()?.runs[0];
+        let step = &run.trace.steps[run.report.violations.first()?.step];
+        Some((step.line, step.time_ms? as u64))
+    }
+
+    /// The lines up to the first violation, or else all.
+    fn leading_lines(&self) -> impl Iterator<Item = &str> {
+        self.trace.lines().take(self.violation().map_or(usize::MAX, |(line, _)| line))
+    }
+
+    /// The numbers of the steps that have begun before the failure.
+    pub(crate) fn steps(&self) -> Vec<u32> {
+        let numbers = self.leading_lines().filter_map(|line| line.strip_prefix("hunt begins "));
+        numbers.filter_map(|number| number.parse().ok()).collect()
+    }
+
+    /// What those steps have done, each with its time.
+    pub(crate) fn story(&self) -> Vec<&str> {
+        let steps = self.leading_lines().filter_map(|line| line.strip_prefix("hunt step "));
+        steps.filter_map(|step| Some(step.split_once(": ")?.1)).collect()
+    }
+}
+
+pub(crate) fn file_name(seed: u64) -> String {
+    format!("hunt-{seed}.log")
+}
+
+/// The last line of a run that Go's runtime has ended, for example after a stack overflow.
+pub(crate) fn crash_line(errors: &str, status: &str) -> String {
+    let is_cause = |line: &&str| line.starts_with("fatal error: ") || line.starts_with("panic: ");
+    let cause = errors.lines().find(is_cause).unwrap_or(status);
+    let is_foreign = |path: &str| {
+        ["/huntsim", "/src/runtime/", "/src/reflect/", "/src/testing/", "/src/internal/"]
+            .iter()
+            .any(|part| path.contains(part))
+    };
+    let frames = errors.lines().filter_map(|line| line.strip_prefix('\t')?.split(" +0x").next());
+    let mut own = frames.filter(|path| path.contains(".go:") && !is_foreign(path));
+    let place = own.next().and_then(|path| path.rsplit('/').next()).map(|it| format!(", at {it}"));
+    format!("Fatal: The program crashes: {cause}{}\n", place.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crash_is_placed_in_the_first_frame_of_the_lab() {
+        let errors = "fatal error: stack overflow\nruntime.throw()\n\t/go/src/runtime/panic.go:1 \
+            +0x1\nlab/huntsim.Current()\n\t/lab/huntsim/task.go:2\nlab/raft.last()\n\t\
+            /lab/raft/raft.go:42 +0x2 fp=0x1\n";
+        let expected = "Fatal: The program crashes: fatal error: stack overflow, at raft.go:42\n";
+        assert_eq!(crash_line(errors, "exit status: 2"), expected);
+        assert_eq!(crash_line("", "signal: 9"), "Fatal: The program crashes: signal: 9\n");
+    }
+}

@@ -1,0 +1,108 @@
+//! Runs seeds on all cores until one fails.
+
+use crate::lab::{Lab, Plan};
+use crate::outcome::Outcome;
+use std::io::{self, IsTerminal as _};
+use std::num::NonZero;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+pub(crate) fn cores() -> usize {
+    thread::available_parallelism().map_or(1, NonZero::get)
+}
+
+#[derive(Default)]
+pub(crate) struct Search {
+    pub seeds: u64,
+    /// The lowest seed that has failed.
+    pub failure: Option<Outcome>,
+    /// How many seeds have passed with a remark, and the lowest of them.
+    pub remarked_seeds: u64,
+    pub remarked: Option<Outcome>,
+}
+
+impl Search {
+    /// Tries the seeds from 1 on. Those that have begun are finished, so the failing seed does not
+    /// depend on the number of cores.
+    pub(crate) fn run(lab: &Lab<'_>, duration: Duration) -> Result<Self, String> {
+        let (next_seed, has_ended) = (AtomicU64::new(1), AtomicBool::new(false));
+        let began = Instant::now();
+        let (sender, outcomes) = mpsc::sync_channel(0);
+        thread::scope(|scope| {
+            for sender in vec![sender; cores()] {
+                let (next_seed, has_ended) = (&next_seed, &has_ended);
+                scope.spawn(move || {
+                    loop {
+                        let seed = next_seed.fetch_add(1, Ordering::Relaxed);
+                        if sender.send(lab.run(Plan { seed, ..Plan::default() })).is_err()
+                            || has_ended.load(Ordering::Relaxed)
+                            || began.elapsed() >= duration
+                        {
+                            break;
+                        }
+                    }
+                });
+            }
+            let (mut search, mut progress) = (Self::default(), Progress::new());
+            for outcome in outcomes {
+                search.add(outcome?);
+                has_ended.store(search.failure.is_some(), Ordering::Relaxed);
+                let (seconds, total) = (began.elapsed().as_secs(), duration.as_secs());
+                progress.show(&format!("{} seeds in {seconds} of {total} s", search.seeds));
+            }
+            Ok(search)
+        })
+    }
+
+    fn add(&mut self, outcome: Outcome) {
+        self.seeds += 1;
+        let lowest = if outcome.symptom().is_some() {
+            &mut self.failure
+        } else if outcome.report().is_some_and(|report| !report.remarks.is_empty()) {
+            self.remarked_seeds += 1;
+            &mut self.remarked
+        } else {
+            return;
+        };
+        if lowest.as_ref().is_none_or(|known| outcome.plan.seed < known.plan.seed) {
+            *lowest = Some(outcome);
+        }
+    }
+}
+
+/// One line that changes on a terminal, and otherwise a line every ten seconds.
+pub(crate) struct Progress {
+    is_terminal: bool,
+    shown: Instant,
+}
+
+impl Progress {
+    const CLEAR_LINE: &str = "\r\x1b[K";
+
+    pub(crate) fn new() -> Self {
+        Self { is_terminal: io::stderr().is_terminal(), shown: Instant::now() }
+    }
+
+    pub(crate) fn show(&mut self, text: &str) {
+        let interval = Duration::from_millis(if self.is_terminal { 100 } else { 10_000 });
+        if self.shown.elapsed() < interval {
+            return;
+        }
+        self.shown = Instant::now();
+        if self.is_terminal {
+            eprint!("{}{text}", Self::CLEAR_LINE);
+        } else {
+            eprintln!("{text}");
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_terminal {
+            eprint!("{}", Self::CLEAR_LINE);
+        }
+    }
+}
