@@ -29,6 +29,7 @@ Runs what CI runs and stops at the first step that fails.
              but those in tests/lint-exceptions.txt
   tests      unit tests, golden scripts, simulated seeds, real processes, and
              the recorded costs that are cheap to count
+  hunt       `raft-check hunt` on labs in Go
   lints      clippy
   journeys   the main end-to-end journeys of the page in headless Chromium
   wasm       the page's own tests, with wasm-pack in headless Chromium
@@ -62,7 +63,7 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   explore         1 minute of the large explorations
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
-  traces          the checker of traces finds ten bugs, and blames no correct Raft
+  traces          the checker and the hunt find planted bugs, and blame no correct Raft
   costs           instructions, allocations and bytes per request are as recorded
   chaos           1 minute of real nodes under real faults
   network         2 minutes of loss, delay, little bandwidth and resets
@@ -92,6 +93,7 @@ const TEST: &[Step] = &[
     Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) },
     Step { name: "linters", run: crate::lints::run },
     Step { name: "tests", run: host_tests },
+    Step { name: "hunt", run: crate::traces::hunt },
     Step { name: "lints", run: lints },
     Step { name: "journeys", run: || web::end_to_end(Profile::Quick, &[]) },
     Step { name: "wasm", run: wasm_pack_test },

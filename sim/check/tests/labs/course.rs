@@ -1,0 +1,172 @@
+//! Lays a lab out as the course does, with our stand-ins for the course's own packages.
+
+use serde_json::Value;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+/// Each lab, with the year of its layout.
+pub(crate) const LABS: [(&str, u32); 4] =
+    [("timers", 2021), ("renamed", 2023), ("classic", 2025), ("columns", 2026)];
+
+/// What the hunt asks of the lab `renamed`.
+pub(crate) const NAMES: &str = "votedFor=ballot role=job commitIndex=durable RequestVote=Elect \
+    AppendEntries=Store InstallSnapshot=Restore lastLogIndex=TailIndex lastLogTerm=TailEpoch \
+    prevLogIndex=AfterIndex prevLogTerm=AfterEpoch lastIncludedIndex=UpTo \
+    lastIncludedTerm=UpToEpoch";
+
+/// Replacements in a lab's raft.go.
+#[derive(Default)]
+pub(crate) struct Edit {
+    pub name: String,
+    pub lab: String,
+    /// The title of its part of the file.
+    pub part: String,
+    /// Any of these must be in the report.
+    pub expected: Vec<String>,
+    replacements: Vec<(String, String)>,
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).expect(path)
+}
+
+pub(crate) fn edits() -> Vec<Edit> {
+    let text = read("tests/traces/labs/bugs.txt") + &read("tests/traces/labs/edits.txt");
+    let (mut edits, mut part) = (Vec::<Edit>::new(), "");
+    for line in text.lines() {
+        if let Some(title) = line.strip_prefix("# ") {
+            part = title;
+        } else if let Some(heading) = line.strip_prefix("## ") {
+            let mut words = heading.splitn(3, ' ').map(str::to_owned);
+            let [name, lab, expected] = [(); 3].map(|()| words.next().unwrap_or_default());
+            let expected = expected.split('|').map(str::to_owned).collect();
+            edits.push(Edit { name, lab, part: part.to_owned(), expected, ..Edit::default() });
+        } else if let Some(old) = line.strip_prefix("- ") {
+            edits.last_mut().unwrap().replacements.push((old.replace("\\n", "\n"), String::new()));
+        } else if let Some(added) = line.strip_prefix('+') {
+            let (_, new) = edits.last_mut().unwrap().replacements.last_mut().unwrap();
+            *new += if new.is_empty() { "" } else { "\n" };
+            *new += added.trim_start();
+        }
+    }
+    edits
+}
+
+pub(crate) struct Lab {
+    style: String,
+    /// The directory with raft.go.
+    pub dir: PathBuf,
+    pub source: String,
+}
+
+impl Lab {
+    /// Writes a lab with the named edits. `test` keeps the labs of different tests apart.
+    pub(crate) fn new(test: &str, style: &str, edit_names: &[&str]) -> Self {
+        let year = LABS.iter().find(|(name, _)| *name == style).expect(style).1;
+        let name = [&[test, style], edit_names].concat().join("-");
+        let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("labs").join(name);
+        _ = fs::remove_dir_all(&root);
+        let package = if year < 2025 { "raft" } else { "raft1" };
+        let (module, version) = match year {
+            2021 => ("6.824", "1.15"),
+            2023 => ("6.5840", "1.20"),
+            2025 => ("6.5840", "1.22"),
+            _ => ("6.5840", "1.25"),
+        };
+        let write = |path: &str, text: &str| {
+            let file = root.join("src").join(path);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, text.replace("6.5840/", &format!("{module}/"))).unwrap();
+        };
+        let course = |path: &str| read(&format!("tests/traces/labs/course/{path}"));
+        write("go.mod", &format!("module {module}\n\ngo {version}\n"));
+        for path in ["labgob/labgob.go", "labrpc/labrpc.go"] {
+            write(path, &course(path));
+        }
+        let mut cluster = course("tests/cluster_test.go");
+        if year < 2025 {
+            let persister = course("tester1/persister.go");
+            write("raft/persister.go", &persister.replace("package tester", "package raft"));
+            for moved in ["\"6.5840/raftapi\"", "tester \"6.5840/tester1\"", "raftapi.", "tester."]
+            {
+                cluster = cluster.replace(moved, "");
+            }
+        } else {
+            for path in ["raftapi/raftapi.go", "tester1/persister.go"] {
+                write(path, &course(path));
+            }
+        }
+        write(&format!("{package}/cluster_test.go"), &cluster);
+        write(&format!("{package}/raft_test.go"), &course("tests/raft_test.go"));
+        if edit_names.contains(&"kit") {
+            write(&format!("{package}/labkit.go"), &read("examples/traces/labkit.go"));
+        }
+        let source = edited(style, edit_names);
+        write(&format!("{package}/raft.go"), &source);
+        Self { style: style.to_owned(), dir: root.join("src").join(package), source }
+    }
+
+    /// Runs the hunt with exactly these options.
+    pub(crate) fn raft_check(&self, options: &str) -> Output {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raft-check"));
+        command.args(["hunt", "--go", "src"]).args(options.split_whitespace());
+        command.current_dir(self.root()).output().unwrap()
+    }
+
+    /// Runs the hunt with the names that this lab needs, and returns its report.
+    pub(crate) fn hunt(&self, options: &str) -> Value {
+        let names = NAMES.split(' ').filter(|_| self.style == "renamed");
+        let names = String::from_iter(names.map(|name| format!(" --name {name}")));
+        let output = self.raft_check(&format!("--json {options}{names}"));
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    /// Returns the output of the ordinary tests whose names match.
+    pub(crate) fn go_test(&self, pattern: &str) -> String {
+        let mut command = Command::new("go");
+        command.args(["test", "-v", "-vet=off", "-count=1", "-timeout=200s", "-run", pattern]);
+        let output = command.env("CGO_ENABLED", "0").current_dir(&self.dir).output().unwrap();
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    }
+
+    pub(crate) fn root(&self) -> &Path {
+        self.dir.ancestors().nth(2).unwrap()
+    }
+}
+
+fn edited(style: &str, edit_names: &[&str]) -> String {
+    let source = read(&format!("tests/traces/labs/{style}/raft.go"));
+    if edit_names.is_empty() {
+        return source;
+    }
+    let mut source = source.replace('\t', "");
+    let edits = edits();
+    for name in edit_names {
+        let edit = edits.iter().find(|edit| edit.name == *name && edit.lab == style).expect(name);
+        for (old, new) in &edit.replacements {
+            assert_eq!(source.matches(old).count(), 1, "{name}: {old}");
+            source = source.replace(old, new);
+        }
+    }
+    source
+}
+
+/// Whether the first violation, a remark or the failure is what the edit expects.
+pub(crate) fn reports(report: &Value, edit: &Edit) -> bool {
+    let failure = report["hunt"]["failure"].as_str().or(report["message"].as_str());
+    let remarks = report["remarks"].as_array().map_or(&[][..], Vec::as_slice);
+    report["verdict"] != "ok"
+        && edit.expected.iter().any(|expected| {
+            report["violation"]["rule"] == **expected
+                || remarks.iter().any(|remark| remark["rule"] == **expected)
+                || failure.is_some_and(|failure| failure.contains(expected))
+        })
+}
+
+#[test]
+fn every_edit_fits_its_lab() {
+    for edit in edits() {
+        assert_ne!(edited(&edit.lab, &[&edit.name]), edited(&edit.lab, &[]));
+    }
+}

@@ -1,0 +1,105 @@
+//! The hunt on planted bugs, on broken labs, and on correct ones.
+
+use crate::course::{Edit, LABS, Lab, edits, reports};
+use serde_json::json;
+use std::thread;
+
+fn bugs() -> Vec<Edit> {
+    let is_bug = |edit: &Edit| ["Tuning", "Held out"].contains(&&*edit.part);
+    edits().into_iter().filter(is_bug).collect()
+}
+
+/// Returns the bugs of one part that the hunt misses.
+fn hunt_bugs(part: &str, duration: &str) -> Vec<String> {
+    let mut missed = Vec::new();
+    for bug in bugs().into_iter().filter(|bug| bug.part == part) {
+        let report = Lab::new("bug", &bug.lab, &[&bug.name]).hunt(&format!("--for {duration}"));
+        let hunt = &report["hunt"];
+        println!(
+            "{}: {} {} at seed {} of {}, {} steps, replays: {}, failure: {} {}",
+            bug.name,
+            report["verdict"],
+            report["violation"]["rule"],
+            hunt["seed"],
+            hunt["seeds"],
+            hunt["steps"].as_array().map_or(0, Vec::len),
+            hunt["replays"],
+            hunt["failure"],
+            report["message"]
+        );
+        missed.extend((!reports(&report, &bug)).then_some(bug.name));
+    }
+    missed
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn bugs_of_the_tuning_are_found() {
+    assert_eq!(hunt_bugs("Tuning", "10m"), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn correct_labs_get_no_finding() {
+    for (style, _) in LABS {
+        let report = Lab::new("correct", style, &[]).hunt("--for 30s");
+        println!("{style}: {} seeds", report["hunt"]["seeds"]);
+        // A remark would have made the hunt save a run.
+        assert_eq!((&report["verdict"], &report["hunt"]["seed"]), (&json!("ok"), &json!(null)));
+    }
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn lab_is_tested_for_what_it_has_so_far() {
+    for (edit, parts) in [
+        ("only-elections", json!(["elections"])),
+        ("no-persistence", json!(["elections", "log replication"])),
+        ("kit", json!(["elections", "log replication", "persistence", "snapshots"])),
+    ] {
+        let report = Lab::new("part", "classic", &[edit]).hunt("--for 3s");
+        assert_eq!(
+            (&report["verdict"], &report["hunt"]["tested"]),
+            (&json!("ok"), &parts),
+            "{report}"
+        );
+    }
+    let report =
+        Lab::new("part", "classic", &["only-elections", "counts-old-votes"]).hunt("--for 10m");
+    assert_eq!(report["violation"]["rule"], "win-election");
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn lab_that_cannot_run_is_reported_with_its_line() {
+    for edit in edits().iter().filter(|edit| edit.part.starts_with("Labs that cannot run")) {
+        let lab = Lab::new("broken", &edit.lab, &[&edit.name]);
+        let report = lab.hunt("--for 10m");
+        let line = lab.source.lines().position(|line| line.ends_with("// here")).unwrap() + 1;
+        let said = format!("{} {}", report["hunt"]["failure"], report["message"]);
+        println!("{}: {said}", edit.name);
+        assert!(reports(&report, edit) && said.contains(&format!("raft.go:{line}")), "{said}");
+    }
+}
+
+#[test]
+#[ignore = "a measurement"]
+fn measure_held_out_bugs() {
+    println!("missed: {:?}", hunt_bugs("Held out", "1m"));
+}
+
+/// The tests mostly sleep, so all run at once.
+#[test]
+#[ignore = "a measurement"]
+fn measure_bugs_that_pass_ordinary_tests() {
+    thread::scope(|scope| {
+        for bug in bugs() {
+            scope.spawn(move || {
+                let output = Lab::new("ordinary", &bug.lab, &[&bug.name]).go_test("Test");
+                assert!(output.contains("=== RUN"), "{output}");
+                let result = if output.contains("\nPASS\n") { "passes" } else { "fails" };
+                println!("{}: {}: {result}", bug.part, bug.name);
+            });
+        }
+    });
+}

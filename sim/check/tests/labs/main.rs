@@ -1,0 +1,15 @@
+//! The hunt and the kit for labrpc, on the labs in tests/traces/labs.
+//!
+//! These tests need Go, so they are ignored. `cargo xtask test hunt` runs those in `quick`, and
+//! `cargo xtask verify traces` all but the measurement. Each leaves its lab in target/tmp/labs.
+
+#![expect(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "the tests write labs to files"
+)]
+
+mod course;
+mod hunt;
+mod kit;
+mod quick;
