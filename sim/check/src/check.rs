@@ -108,8 +108,7 @@ struct Doubt {
 }
 
 /// Returns the first step that breaks each rule, in the trace's order, and what was not checked.
-/// The check ends at the first step that an unread line may precede, since that line could explain
-/// whatever follows.
+/// A node is followed only up to an unread line, since that line could explain whatever follows.
 pub(crate) fn check(trace: &Trace, applied: &Applied) -> (Vec<Violation>, Vec<Skipped>) {
     let mut checker = Checker {
         trace,
@@ -121,8 +120,8 @@ pub(crate) fn check(trace: &Trace, applied: &Applied) -> (Vec<Violation>, Vec<Sk
         violations: Vec::new(),
     };
     let mut nodes = BTreeMap::<NodeId, Node>::new();
-    let readable = trace.steps.iter().enumerate().take_while(|(at, _)| trace.precedes_unread(*at));
-    for (position, step) in readable {
+    let precedes_unread = trace.precedes_unread();
+    for (position, step) in trace.steps.iter().enumerate().filter(|(at, _)| precedes_unread[*at]) {
         let node = nodes.entry(step.node).or_default();
         node.now.id = step.node;
         checker.step(node, position);
@@ -143,6 +142,8 @@ pub(crate) fn check(trace: &Trace, applied: &Applied) -> (Vec<Violation>, Vec<Sk
 
 /// Compares a reply with what its sender has said.
 fn check_reply(trace: &Trace, reply: &Message, sent: Option<usize>) -> Verdict {
+    // The true send may be an unread line.
+    let sent = sent.filter(|_| trace.unread.is_empty());
     let said = sent.and_then(|step| trace.message(step)?.agrees());
     let Some(agreed) = said.filter(|_| said != reply.agrees()) else { return Ok(()) };
     let [said, read] = if agreed { ["consent", "a refusal"] } else { ["a refusal", "consent"] };

@@ -107,7 +107,7 @@ impl Trace {
             Event::Apply { index, .. } => format!("applies entry {index}"),
             Event::ApplySnapshot { index } => format!("applies a snapshot up to entry {index}"),
             Event::Propose { id, command } => {
-                format!("tells its service that {} is {id}", command.label)
+                format!("tells its service that the command {} is {id}", command.label)
             }
             Event::Blocked => "is blocked while it holds its lock".to_owned(),
             Event::Send { message, .. } => {
@@ -133,14 +133,14 @@ impl Trace {
                 if self.given.commit {
                     _ = write!(text, ", commitIndex {}", state.commit);
                 }
-                if let Some(bytes) = state.snapshot_bytes.filter(|_| self.given.compaction) {
-                    _ = write!(text, ", saved snapshot {bytes} bytes");
-                }
                 let lists = [("matchIndex", &state.match_index), ("nextIndex", &state.next_index)];
                 for (name, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
                     let peers = list.iter().filter(|(peer, _)| *peer != self.steps[step].node);
                     let pairs = peers.map(|(peer, index)| format!("{peer}:{index}"));
                     _ = write!(text, ", {name} {{{}}}", Vec::from_iter(pairs).join(" "));
+                }
+                if let Some(bytes) = state.snapshot_bytes.filter(|_| self.given.compaction) {
+                    _ = write!(text, ", saved snapshot {bytes} bytes");
                 }
                 text
             }

@@ -155,8 +155,9 @@ impl Run {
         }
         let applied = Applied::of(&trace);
         let (mut violations, skipped) = check::check(&trace, &applied);
-        // Whatever a node seems to omit may be in an unread line.
-        let is_whole = (0..trace.steps.len()).all(|step| trace.precedes_unread(step));
+        // Whatever a node seems to omit may be in an unread line, unless that is only its last.
+        let is_whole = trace.unread.iter().all(|unread| unread.count == 1)
+            && trace.precedes_unread().into_iter().all(|precedes| precedes);
         let (remarks, stall) =
             if is_whole { stall::explain(&trace, &applied, allowed) } else { (Vec::new(), None) };
         let mut notes = trace.notes.clone();

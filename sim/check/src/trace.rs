@@ -1,6 +1,7 @@
 //! A trace in memory: the steps of all nodes, in an order that respects causality.
 
 use crate::log::{Command, EntryId, LogChange};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// A node's number, as in the trace.
@@ -278,10 +279,18 @@ impl Trace {
         Some(self.steps.get(to)?.time_ms? - self.steps.get(from)?.time_ms?)
     }
 
-    /// Whether no unread line can have come before a step.
-    pub(crate) fn precedes_unread(&self, step: usize) -> bool {
-        let step = &self.steps[step];
-        self.unread.iter().all(|unread| unread.file == step.file && unread.line > step.line)
+    /// For each step, whether all earlier lines of its node have certainly been read. An unread
+    /// line may belong to any node that prints to its file.
+    pub(crate) fn precedes_unread(&self) -> Vec<bool> {
+        let has_unread = |step: &&Step| self.unread.iter().any(|unread| unread.file == step.file);
+        let printing = self.steps.iter().filter(has_unread).map(|step| (step.file, step.node));
+        let printing = BTreeSet::from_iter(printing);
+        let precedes = |step: &Step, unread: &Unread| match unread.file == step.file {
+            true => step.line < unread.line,
+            false => !printing.contains(&(unread.file, step.node)),
+        };
+        let steps = self.steps.iter();
+        steps.map(|step| self.unread.iter().all(|unread| precedes(step, unread))).collect()
     }
 
     /// The smallest number of nodes that is a majority.

@@ -94,6 +94,15 @@ fn violation_before_an_unread_line_stands_and_such_lines_can_be_allowed() {
 }
 
 #[test]
+fn unread_line_in_the_file_of_one_node_does_not_excuse_another() {
+    let other = format!("{STATE}}}\n{STATE}");
+    for (node, verdict) in [("\"node\":2", Verdict::Broken), ("\"node\":1", Verdict::Incomplete)] {
+        let other = other.replace("\"node\":1", node);
+        assert_eq!(check(&[("a", &other), ("b", &vote(""))]).verdict(), verdict);
+    }
+}
+
+#[test]
 fn cut_line_is_reported_with_one_line_number() {
     assert!(!error(&format!("{STATE}}}\n{STATE}\n{STATE}}}\n")).contains("at line"));
     let killed = check(&[("t", &format!("{STATE}}}\n{STATE}"))]);

@@ -53,7 +53,8 @@ var scheduler struct {
 	steps   atomic.Int64
 
 	mu sync.Mutex
-	// The tasks that wait for their turn, in the order of their IDs.
+	// The tasks that wait for their turn, in the order of their IDs. While a task runs, others may
+	// still be on their way here, so nothing but schedule may look at it.
 	ready    []*Task
 	hasReady chan struct{}
 }
@@ -165,7 +166,7 @@ func (t *Task) Dawdle() {
 	case t == nil || t.node == nil:
 	case world.faults.stall > 0 && t.locks == 0 && random.IntN(5) == 0:
 		t.sleep(time.Duration(random.Int64N(int64(world.faults.stall))))
-	case len(scheduler.ready) > 0 && random.IntN(2) == 0:
+	case random.IntN(3) == 0:
 		t.yield()
 	}
 }

@@ -49,7 +49,10 @@ impl Proposals {
                 (Some((_, cause)), None) => ("that entry has another command".to_owned(), cause),
                 (None, None) => return None,
             };
-            let what = format!("told its service that {} is {id}, but {truth}.", command.label);
+            let what = format!(
+                "told its service that the command {} is {id}, but {truth}.",
+                command.label
+            );
             Some((step, broken(Rule::StartIndex, Some(*cause), what)))
         })
     }
@@ -60,7 +63,7 @@ impl Proposals {
 pub(super) struct SavedSnapshot(Option<usize>);
 
 impl SavedSnapshot {
-    /// A node may cut its log before it saves the snapshot, as long as its saved log is still whole.
+    /// A node may cut its log before it saves the snapshot, as long as its saved log is whole.
     pub(super) fn change(&mut self, now: &Current, change: &Change<'_>) -> Verdict {
         let base = now.log.base().index;
         match change.state.snapshot_bytes {

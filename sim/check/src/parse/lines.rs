@@ -113,7 +113,7 @@ pub(super) fn damage(text: &str) -> Option<&'static str> {
         }
         None if is_cut => {
             // The cut may run through the first key, or leave only the end of a value.
-            let end = text.trim_end().strip_suffix('}').filter(|end| !end.starts_with(' '));
+            let end = text.trim_end().strip_suffix('}').filter(|end| !end.starts_with([' ', '\t']));
             pairs.iter().any(|(key, _)| is_known(key))
                 || end.is_some_and(|end| {
                     end.contains(['"', ']']) && !end.replace(", ", ",").contains([' ', '{'])

@@ -3,11 +3,7 @@
 //! These tests need Go, so they are ignored. `cargo xtask test hunt` runs those in `quick`, and
 //! `cargo xtask verify traces` all but the measurement. Each leaves its lab in target/tmp/labs.
 
-#![expect(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "the tests write labs to files"
-)]
+#![expect(clippy::disallowed_methods, reason = "the tests write labs to files")]
 
 mod course;
 mod hunt;
