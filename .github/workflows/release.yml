@@ -41,8 +41,27 @@ jobs:
           path: target/archive
           if-no-files-found: error
 
+  # Students need only the checker, and many of them use macOS.
+  checker:
+    needs: check
+    strategy:
+      matrix:
+        runner: [macos-15, macos-15-intel]
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with: { go-version: stable, cache: false }
+      - run: cargo xtask test hunt
+      - run: cargo xtask dist --checker
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos-${{ runner.arch }}
+          path: target/archive/*.tar.gz
+          if-no-files-found: error
+
   release:
-    needs: [test, verify, artifacts]
+    needs: [test, verify, artifacts, checker]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -53,6 +72,8 @@ jobs:
         with: { name: ARM64, path: target/archive }
       - uses: actions/download-artifact@v5
         with: { name: X64, path: target/archive }
+      - uses: actions/download-artifact@v5
+        with: { pattern: macos-*, merge-multiple: true, path: target/archive }
       - run: cargo xtask release "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask dist
+usage: cargo xtask dist [--checker]
 
 Builds these files in target/archive, fully optimized:
 
@@ -30,6 +30,8 @@ The package and the image are built only on Linux, where the binaries are
 static. That needs glibc 2.34 or later with its static libraries. The image needs
 buildah; without it, run `docker build target/image`. Also needs git, tar, strip,
 and sha256sum or shasum. `cargo xtask compat deploy` installs and runs each file.
+
+With --checker, it builds only the archive of raft-check, which needs no page.
 ";
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -71,10 +73,16 @@ it, build raft-kv from its source with `cargo xtask dist`.
 pub(crate) const CHECKSUMS: &str = "SHA256SUMS";
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
-    if !arguments.is_empty() {
-        return Err(run::bad_arguments(arguments));
-    }
     let (stage, out) = (Path::new(STAGE), output_dir()?);
+    match arguments {
+        [] => {}
+        ["--checker"] => {
+            recreate(&out)?;
+            pack_checker(&out)?;
+            return write_checksums(&out);
+        }
+        _ => return Err(run::bad_arguments(arguments)),
+    }
     // The binaries embed the page, so the page comes first.
     web::build(web::Profile::Dist)?;
     stage_files(stage)?;
@@ -83,7 +91,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         (format!("raft-kv-{VERSION}-{OS}-{ARCH}"), format!("raft-kv-{VERSION}-page"));
     copy_all(stage, &out.join(&binaries))?;
     pack(&binaries, &out)?;
-    pack_checker(stage, &out)?;
+    pack_checker(&out)?;
     copy_all(Path::new(web::DIST), &out.join(&page))?;
     let single_file = out.join(&page).join(web::SINGLE_FILE);
     let released = out.join(format!("raft-kv-{VERSION}.html"));
@@ -134,24 +142,18 @@ fn stage_files(stage: &Path) -> Result {
     for file in stdout(Command::new("git").args(["ls-files", "--"]).args(CONTENTS))?.lines() {
         copy(Path::new(file), &stage.join(file))?;
     }
-    let platform = stdout(Command::new("rustc").args(["--print", "host-tuple"]))?;
-    copy_licences(platform.trim(), &stage.join("licenses"))?;
-    if OS == "linux" {
-        write(&stage.join("licenses/glibc/NOTICE"), GLIBC_NOTICE)?;
-    }
-    Ok(())
+    copy_licences(&["raft-kv", "raft-kv-web"], &stage.join("licenses"))
 }
 
-fn pack_checker(stage: &Path, out: &Path) -> Result {
+fn pack_checker(out: &Path) -> Result {
     let name = format!("{CHECKER}-{VERSION}-{OS}-{ARCH}");
     let root = out.join(&name);
     copy(&build_binary(CHECKER)?, &root.join(CHECKER))?;
-    for file in ["docs/traces.md", "LICENSE-APACHE", "LICENSE-MIT"] {
-        copy(&stage.join(file), &root.join(file))?;
+    let contents = ["docs/traces.md", "docs/hunt.md", "examples/traces", "LICENSE-*"];
+    for file in stdout(Command::new("git").args(["ls-files", "--"]).args(contents))?.lines() {
+        copy(Path::new(file), &root.join(file))?;
     }
-    for dir in ["examples/traces", "licenses"] {
-        copy_all(&stage.join(dir), &root.join(dir))?;
-    }
+    copy_licences(&["raft-kv-check"], &root.join("licenses"))?;
     pack(&name, out)
 }
 
@@ -221,10 +223,15 @@ fn write_completions(program: &Path, name: &str, dir: &Path) -> Result {
     Ok(())
 }
 
-/// Copies the licence files of the libraries in the binaries and the page, and lists the libraries.
-fn copy_licences(platform: &str, dir: &Path) -> Result {
+/// Copies the licence files of the libraries in some packages, and lists the libraries.
+fn copy_licences(packages: &[&str], dir: &Path) -> Result {
+    let host = stdout(Command::new("rustc").args(["--print", "host-tuple"]))?;
+    if OS == "linux" {
+        write(&dir.join("glibc/NOTICE"), GLIBC_NOTICE)?;
+    }
     let mut index = BTreeSet::new();
-    for (package, platform) in [("raft-kv", platform), ("raft-kv-web", tools::WASM)] {
+    for &package in packages {
+        let platform = if package == "raft-kv-web" { tools::WASM } else { host.trim() };
         let mut tree = cargo(["tree", "--locked", "--package", package, "--target", platform]);
         tree.args(["--edges", "normal,no-proc-macro", "--prefix", "none", "--format", "{p} {l}"]);
         let tree = stdout(&mut tree)?;
