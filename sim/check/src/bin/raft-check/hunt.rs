@@ -1,8 +1,9 @@
 //! `raft-check hunt`: compiles a lab, searches, shrinks, and reports.
 
-use crate::lab::{Lab, Plan};
+use crate::lab::Lab;
 use crate::options::{HELP, Options};
 use crate::outcome::{Outcome, Symptom, file_name};
+use crate::plan::Plan;
 use crate::search::{Search, cores};
 use crate::shrink::shrink;
 use raft_kv_check::cli::exit_code;

@@ -2,6 +2,7 @@
 
 use crate::options::Options;
 use crate::outcome::{self, Outcome};
+use crate::plan::Plan;
 use serde_json::{Value, json};
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -32,19 +33,6 @@ const SOURCES: [(&str, &str); 14] = sources![
     "huntsim/sync.go",
     "huntsim/task.go"
 ];
-
-/// All that decides a run of a given lab.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Plan {
-    /// Chooses the steps.
-    pub seed: u64,
-    /// Chooses the timing, together with the seed.
-    pub variant: u64,
-    /// The steps to take, if not all.
-    pub steps: Option<Vec<u32>>,
-    /// The simulated time at which to stop early.
-    pub stop_ms: Option<u64>,
-}
 
 /// A compiled lab.
 pub(crate) struct Lab<'a> {

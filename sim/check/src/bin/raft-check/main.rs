@@ -12,6 +12,7 @@ mod hunt;
 mod lab;
 mod options;
 mod outcome;
+mod plan;
 mod search;
 mod shrink;
 

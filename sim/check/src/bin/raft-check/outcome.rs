@@ -1,6 +1,6 @@
 //! What one run of a lab has shown.
 
-use crate::lab::Plan;
+use crate::plan::Plan;
 use raft_kv_check::{ParseError, Report, Rule, Suite, Verdict};
 
 pub(crate) struct Outcome {

@@ -1,7 +1,8 @@
 //! Runs seeds on all cores until one fails.
 
-use crate::lab::{Lab, Plan};
+use crate::lab::Lab;
 use crate::outcome::Outcome;
+use crate::plan::Plan;
 use std::io::{self, IsTerminal as _};
 use std::num::NonZero;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

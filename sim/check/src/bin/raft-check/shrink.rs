@@ -1,7 +1,8 @@
 //! Removes steps from a failing run as long as it fails in the same way (delta debugging).
 
-use crate::lab::{Lab, Plan};
+use crate::lab::Lab;
 use crate::outcome::Outcome;
+use crate::plan::Plan;
 use crate::search::{Progress, cores};
 use std::thread;
 
