@@ -51,7 +51,7 @@ impl Search {
                 search.add(outcome?);
                 has_ended.store(search.failure.is_some(), Ordering::Relaxed);
                 let (seconds, total) = (began.elapsed().as_secs(), duration.as_secs());
-                progress.show(&format!("{} seeds in {seconds} of {total} s", search.seeds));
+                progress.show(&format!("{seconds} of {total} s; seeds: {}", search.seeds));
             }
             Ok(search)
         })

@@ -27,11 +27,8 @@ pub(crate) fn shrink(lab: &Lab<'_>, mut best: Outcome) -> Result<Outcome, String
     while size > 0 && shrinker.trace_bytes < TRACE_BYTES_MAX {
         let mut start = 0;
         while start < steps.len() && shrinker.trace_bytes < TRACE_BYTES_MAX {
-            progress.show(&format!(
-                "Seed {} fails. Shrinking: {} steps",
-                best.plan.seed,
-                steps.len()
-            ));
+            let (seed, count) = (best.plan.seed, best.story().len());
+            progress.show(&format!("Seed {seed} fails. Shrinking it; steps left: {count}"));
             let mut candidate = steps.clone();
             candidate.drain(start..steps.len().min(start + size));
             match shrinker.reproduce(&best, &candidate)? {
