@@ -65,8 +65,8 @@ func (e *End) Call(method string, args interface{}, reply interface{}) bool {
 			return false
 		}
 	}
-	response := reflect.New(reflect.TypeOf(reply).Elem())
 	handler := reflect.ValueOf(server).MethodByName(strings.TrimPrefix(method, "Raft."))
+	response := reflect.New(handler.Type().In(1).Elem())
 	handler.Call([]reflect.Value{request, response})
 	if now, _ := e.route(); now != server || (isUnreliable && n.below(10) == 0) {
 		return false
