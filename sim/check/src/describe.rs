@@ -106,6 +106,9 @@ impl Trace {
             Event::Membership => "changes the membership".to_owned(),
             Event::Apply { index, .. } => format!("applies entry {index}"),
             Event::ApplySnapshot { index } => format!("applies a snapshot up to entry {index}"),
+            Event::Propose { id, command } => {
+                format!("tells its service that the command {} is {id}", command.label)
+            }
             Event::Blocked => "is blocked while it holds its lock".to_owned(),
             Event::Send { message, .. } => {
                 let it = &self.messages[*message];
@@ -135,6 +138,9 @@ impl Trace {
                     let peers = list.iter().filter(|(peer, _)| *peer != self.steps[step].node);
                     let pairs = peers.map(|(peer, index)| format!("{peer}:{index}"));
                     _ = write!(text, ", {name} {{{}}}", Vec::from_iter(pairs).join(" "));
+                }
+                if let Some(bytes) = state.snapshot_bytes.filter(|_| self.given.compaction) {
+                    _ = write!(text, ", saved snapshot {bytes} bytes");
                 }
                 text
             }
