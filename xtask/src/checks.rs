@@ -69,7 +69,7 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   overload        1 minute of hostile clients against nodes with little memory
   full-store      a full store on nodes with 1 GiB: backup, resync, restart
   upgrade         a rolling upgrade to a build with one more cluster version
-  browser         the released page: at most 2 MB gzipped; all end-to-end tests
+  browser         the released page: at most 2.3 MB gzipped; all end-to-end tests
   site            the documentation site builds, and has no broken link
   tutorial        its commands, and its programs while leaders are killed
   workflows       actionlint accepts the workflows for GitHub

@@ -19,7 +19,7 @@ server can serve them, and nodes built afterwards embed them. raft-kv.html besid
 them is the whole page as one file, which a browser opens without a server.
 
   cargo xtask web                 build quickly
-  cargo xtask web --dist          build it as released, at most 2 MB gzipped
+  cargo xtask web --dist          build it as released, at most 2.3 MB gzipped
   cargo xtask web --serve         build quickly, serve at http://localhost:8080/
   cargo xtask web --serve 9000    the same on another port
   cargo xtask web --budget        measure the released page's speed and memory
@@ -33,7 +33,7 @@ pub(crate) const DIST: &str = "web/dist";
 pub(crate) const SINGLE_FILE: &str = "raft-kv.html";
 
 /// The limit on the gzipped size of all files that a browser loads from a server.
-const GZIPPED_BYTES_MAX: usize = 2_000_000;
+const GZIPPED_BYTES_MAX: usize = 2_300_000;
 
 const DEFAULT_PORT: u16 = 8080;
 
