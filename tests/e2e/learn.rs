@@ -20,7 +20,8 @@ pub(crate) const FULL: &[Scenario] = scenarios![
     learn_message_shows_its_fields_when_clicked,
 ];
 
-const PHONE: (u32, u32) = (390, 844);
+/// The smallest screen on which every step must be in view as a whole.
+const PHONE: (u32, u32) = (360, 640);
 
 /// No lesson needs more presses of Next.
 const PRESSES_MAX: usize = 60;
@@ -93,6 +94,11 @@ fn learn_shows_logs_and_next_on_small_screens(page: &Page) {
         assert_eq!(page.count("#logs-panel:not([hidden]) tbody tr"), 5);
         assert_step_fits(page, size);
     }
+    page.browser.set_viewport(PHONE);
+    for step in ["log-replication/7", "figure-8/8/answer=1", "one-step/4/answer=2"] {
+        page.open(&format!("/#learn/{step}"));
+        assert_step_is_in_view(page);
+    }
 }
 
 fn learn_figure_8_follows_the_paper_and_loses_a_write(page: &Page) {
@@ -124,7 +130,16 @@ fn learn_every_lesson_can_be_completed_on_a_phone(page: &Page) {
          .map((link) => link.hash.split('/')[1]).join(' ')",
     );
     for name in names.split(' ') {
-        play_lesson(page, name, || assert_step_fits(page, PHONE));
+        play_lesson(page, name, || {
+            assert_step_is_in_view(page);
+            // An explanation takes space too. Next reveals the right answer if the last is wrong.
+            if page.count(".feedback") == 0 {
+                for choice in 0..page.count(".choice") {
+                    page.perform(&format!("answer:{choice}"));
+                    assert_step_is_in_view(page);
+                }
+            }
+        });
         page.assert_accessible(name);
     }
 }
@@ -144,7 +159,10 @@ fn learn_share_and_sandbox_keep_the_moment(page: &Page) {
 }
 
 fn learn_menu_remembers_completed_lessons(page: &Page) {
-    page.open("/#learn/why-replicate/8");
+    page.open("/#learn/elections");
+    play_lesson(page, "why-replicate", || {});
+    page.open("/#learn/figure-8");
+    page.browser.click("#back");
     page.open("/#learn/no-such-lesson");
     page.browser.wait_for_text("#notice", "Choose a lesson", TIMEOUT);
     page.browser.click("#lesson-button");
@@ -201,4 +219,23 @@ fn assert_step_fits(page: &Page, (_, height): (u32, u32)) {
     let step = page.fragment();
     assert!(page.bottom("#next") <= f64::from(height), "{step}: Next is out of view");
     assert!(page.bottom("#logs") <= page.bottom("#panels"), "{step}: the logs are cut off");
+}
+
+/// Asserts that the stage, every panel, the text and the buttons can be seen without scrolling.
+fn assert_step_is_in_view(page: &Page) {
+    page.browser.wait_for_paint();
+    let hidden = page.browser.script(
+        "const parts = '#stage, .lesson-panel, #timeline, #narration > *, #next'; \
+         const isCut = (part) => { \
+             const own = part.getBoundingClientRect(); \
+             const parent = part.closest('#panels, .illustration, .lesson'); \
+             const { top, bottom } = parent.getBoundingClientRect(); \
+             return own.top < top - 1 || own.bottom > Math.min(bottom, innerHeight) + 1 \
+                 || own.left < 0 || own.right > innerWidth; \
+         }; \
+         return [...document.querySelectorAll(parts)] \
+             .filter((part) => part.checkVisibility() && isCut(part)) \
+             .map((part) => part.id || part.textContent).join(', ')",
+    );
+    assert_eq!(hidden, "", "{}: these parts are cut off", page.fragment());
 }

@@ -12,5 +12,6 @@ pub mod narrator;
 pub mod panels;
 pub mod parser;
 pub mod player;
+pub mod progress;
 mod store_panels;
 pub mod tab;

@@ -24,6 +24,11 @@ pub struct Lesson {
 }
 
 impl Lesson {
+    /// The path of the step at `index`, as in an address.
+    pub fn path(&self, index: usize) -> String {
+        format!("{}/{}", self.name, index + 1)
+    }
+
     /// Whether the text refers to nextIndex or matchIndex. Only then do the logs mark them.
     pub fn mentions_follower_progress(&self) -> bool {
         let mut texts =

@@ -81,7 +81,7 @@ impl Player {
 
     /// The path of the step's beginning.
     pub fn path(&self) -> String {
-        format!("{}/{}", self.lesson.name, self.index + 1)
+        self.lesson.path(self.index)
     }
 
     /// The path of this exact moment.

@@ -3,6 +3,7 @@
 use super::illustration::Illustration;
 use super::lesson::Task;
 use super::player::{Phase, Player};
+use super::progress::Progress;
 use super::{catalog, menu, narrator};
 use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
@@ -21,13 +22,17 @@ const COMPLETED_KEY: &str = "raft-kv-completed-lessons";
 /// The key in local storage for the path of the step that the reader saw last.
 const PLACE_KEY: &str = "raft-kv-current-step";
 
+/// The key in local storage for the reader's [`Progress`].
+const READ_KEY: &str = "raft-kv-read-steps";
+
 /// The Learn tab.
 pub struct LearnTab {
     handle: Handle<Self>,
     root: Element,
     player: Player,
-    /// The lessons whose last step the reader has reached.
+    /// The lessons of which the reader has read every step.
     completed: Completed,
+    read: Progress,
     illustration: Illustration,
     narration: Region,
     progress: Region,
@@ -42,6 +47,7 @@ impl Tab for LearnTab {
             handle,
             player: place.unwrap_or_else(|| Player::new(&catalog::core_course()[0], 0)),
             completed: Completed::load(COMPLETED_KEY, catalog::lessons().map(|it| it.name)),
+            read: Progress::parse(&storage::load(READ_KEY).unwrap_or_default()),
             illustration: Illustration::new(&root)?,
             narration: region("#narration")?,
             progress: region("#progress")?,
@@ -71,7 +77,8 @@ impl Tab for LearnTab {
     fn action(&mut self, verb: &str, argument: &str) -> Result {
         match (verb, argument.parse::<usize>()) {
             ("next", _) => {
-                if !self.player.forward() {
+                if !self.forward() {
+                    self.present_step()?;
                     return self
                         .find("#lesson-menu")?
                         .unchecked_ref::<HtmlElement>()
@@ -135,6 +142,17 @@ impl LearnTab {
         dom::find(&self.root, selector)
     }
 
+    /// Goes forward, and records the reader's progress. Returns false at the end of the catalog.
+    fn forward(&mut self) -> bool {
+        let lesson = self.player.lesson();
+        let has_moved = self.read.forward(&mut self.player);
+        storage::save(READ_KEY, &self.read.to_string());
+        if self.read.has_read(lesson) {
+            self.completed.insert(lesson.name);
+        }
+        has_moved
+    }
+
     fn open_in_sandbox(&mut self) -> Result {
         // The browser's Back button then returns to this moment.
         self.prepare_link()?;
@@ -149,9 +167,6 @@ impl LearnTab {
             self.player.skip_animation();
         }
         let lesson = self.player.lesson();
-        if self.player.is_last_step() {
-            self.completed.insert(lesson.name);
-        }
         storage::save(PLACE_KEY, &self.player.path());
         address::replace(&format!("learn/{}", self.player.path()));
         dom::set_text(&self.find("#lesson-title")?, lesson.title);

@@ -2,6 +2,7 @@
 
 use raft_kv_protocol::id::NodeId;
 use raft_web::learn::player::{Phase, Player};
+use raft_web::learn::progress::Progress;
 use raft_web::learn::{catalog, narrator};
 
 fn open(path: &str) -> Player {
@@ -115,4 +116,21 @@ fn step_ends_with_the_fields_of_its_message_and_the_reader_can_select_another() 
         assert_eq!(narrator::message_announcement(&player), expected);
         player.select_next_message();
     }
+}
+
+#[test]
+fn only_a_lesson_whose_every_step_was_read_is_completed() {
+    let (mut progress, mut player) = (Progress::default(), open("elections"));
+    player.back();
+    let skipped = player.lesson();
+    while player.path() != "elections/3" {
+        progress.forward(&mut player);
+    }
+    // The reader comes back another day.
+    let mut progress = Progress::parse(&progress.to_string());
+    while !player.is_last_step() {
+        assert!(!progress.has_read(player.lesson()));
+        progress.forward(&mut player);
+    }
+    assert!(progress.has_read(player.lesson()) && !progress.has_read(skipped));
 }
