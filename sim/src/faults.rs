@@ -8,6 +8,7 @@ pub(crate) use plan::plan;
 
 use crate::clock::TRUE_RATE_PPM;
 use crate::faults::lock::{LockAction, LockClientId};
+use crate::linearizability::Call;
 use raft_kv_consensus::Goal;
 use raft_kv_protocol::api::Condition;
 use raft_kv_protocol::bytes::Bytes;
@@ -224,6 +225,18 @@ pub enum Command {
         /// The action to perform.
         action: LockAction,
     },
+    /// Starts a *one-shot client*, which reaches only the nodes that are connected to `place`. It
+    /// waits until one of them is a leader, sends its request there, and never retries. Ignored in
+    /// a run with a fault plan.
+    SendOnce {
+        /// The node beside which the client is.
+        place: NodeId,
+        /// The key.
+        #[serde(with = "text")]
+        key: Bytes,
+        /// What to do with the key.
+        call: Call,
+    },
 }
 
 /// The slowest clock rate that a command can set, in parts per million of true time.
@@ -271,6 +284,27 @@ pub enum CorruptionKind {
 }
 
 impl Command {
+    /// The command with which the scripted client makes a call. It deletes without a condition.
+    pub fn request(key: Bytes, call: Call) -> Self {
+        match call {
+            Call::Set { value, condition: Condition::Any } => Self::Write { key, value },
+            Call::Set { value, condition } => Self::WriteIf { key, value, condition },
+            Call::Delete { .. } => Self::Delete { key },
+            Call::Get => Self::Read { key },
+        }
+    }
+
+    /// The key and the call, if this is a request of the scripted client.
+    pub fn as_request(&self) -> Option<(Bytes, Call)> {
+        Some(match self.clone() {
+            Self::Write { key, value } => (key, Call::Set { value, condition: Condition::Any }),
+            Self::WriteIf { key, value, condition } => (key, Call::Set { value, condition }),
+            Self::Delete { key } => (key, Call::Delete { condition: Condition::Any }),
+            Self::Read { key } => (key, Call::Get),
+            _ => return None,
+        })
+    }
+
     /// Returns whether the command injects a fault, as opposed to healing one or making a request.
     pub fn is_fault(&self) -> bool {
         match self {
@@ -325,6 +359,7 @@ impl Command {
             | Self::Delete { .. }
             | Self::Snapshot(_)
             | Self::Watch { .. }
+            | Self::SendOnce { .. }
             | Self::EndFaults => false,
         }
     }

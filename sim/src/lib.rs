@@ -76,5 +76,6 @@ pub use options::Options;
 pub use sim::Sim;
 pub use sometimes::{Point, Rates, Sometimes};
 pub use workload::attempt::{Attempt, Hop};
+pub use workload::scripted_request::{AppendedEntry, Fate, ScriptedRequest};
 pub use workload::scripted_watcher::ScriptedWatcher;
 pub use workload::{PendingOperation, lock_client};

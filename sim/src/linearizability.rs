@@ -9,11 +9,11 @@ mod search;
 
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::linearizability::search::Search;
-use raft_kv_protocol::api::{Condition, KeyWrite, Write, Written};
+use raft_kv_protocol::api::{Condition, KeyWrite, Read, Session, Write, Written};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Revision;
-use raft_kv_protocol::request::Reply;
+use raft_kv_protocol::request::{Reply, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -64,6 +64,21 @@ impl Call {
             None => Self::Delete { condition },
         };
         Some((key.clone(), call))
+    }
+
+    /// The request that makes this call on `key`. The other arguments apply only to a write.
+    pub(crate) fn to_request(
+        &self,
+        key: &Bytes,
+        session: Option<Session>,
+        count_replicas: bool,
+    ) -> Request {
+        let write = match self.clone() {
+            Self::Get => return Read::get(key.clone()).into(),
+            Self::Set { value, condition } => Write::set(key.clone(), value, condition),
+            Self::Delete { condition } => Write::delete(key.clone(), condition),
+        };
+        Request::Write { session, write, count_replicas }
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod final_checks;
 pub(crate) mod fuzz_client;
 pub(crate) mod link_phase;
 pub(crate) mod liveness;
+pub(crate) mod one_shots;
 pub(crate) mod operator;
 pub(crate) mod repair_drill;
 pub(crate) mod sick_node;

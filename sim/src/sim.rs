@@ -8,8 +8,8 @@ use crate::checker::{Check, Exemption, Violation};
 use crate::cluster::{Arrival, Cluster, Counters, ReportRecorder};
 use crate::faults::{self, Command};
 use crate::harm::Harm;
+use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
-use crate::linearizability::{Call, Operation};
 use crate::network::{Endpoint, Flight};
 use crate::node::Node;
 use crate::options::Options;
@@ -31,12 +31,12 @@ use crate::sometimes::{Point, Sometimes};
 use crate::trace::Trace;
 use crate::workload::PendingOperation;
 use crate::workload::lock_client::{LockClient, LockClientId};
+use crate::workload::scripted_request::ScriptedRequest;
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use raft_kv_consensus::internal::ChunkedVec;
 use raft_kv_consensus::internal::injected::Bug;
 #[cfg(injected_bugs)]
 use raft_kv_consensus::internal::injected::inject;
-use raft_kv_protocol::api::Condition;
 use raft_kv_protocol::error::ConfChangeError;
 use raft_kv_protocol::id::{Index, NodeId, Term};
 use raft_kv_protocol::telemetry::StatusReport;
@@ -132,7 +132,9 @@ impl Sim {
             return false;
         }
         let Some(event) = self.cluster.next_event() else { return false };
-        let check = self.handle_event(event).and_then(|()| self.check_for_recovery());
+        let check = (self.handle_event(event))
+            .and_then(|()| self.clients.follow_one_shots(&mut self.cluster))
+            .and_then(|()| self.check_for_recovery());
         self.cluster.finish_event(check);
         self.advance_control(None);
         if let Some((_, control)) = &self.control
@@ -156,7 +158,8 @@ impl Sim {
     pub fn command(&mut self, command: Command) {
         if !self.cluster.is_over {
             self.advance_control(Some(&command));
-            let check = self.execute(command);
+            let check = (self.execute(command))
+                .and_then(|()| self.clients.follow_one_shots(&mut self.cluster));
             self.cluster.finish_event(check);
         }
     }
@@ -248,15 +251,26 @@ impl Sim {
         self.clients.workload.history()
     }
 
-    /// Returns the positions in [`Sim::history`] of the operations of the scripted client (client
-    /// 0).
-    pub fn scripted_operations(&self) -> &[usize] {
-        &self.clients.workload.scripted_operations
+    /// Returns the requests that commands have made, oldest first.
+    pub fn scripted_requests(&self) -> &ChunkedVec<ScriptedRequest> {
+        &self.clients.workload.requests
     }
 
     /// Returns the scripted client's current operation, if any.
     pub fn pending_operation(&self) -> Option<PendingOperation> {
-        self.clients.workload.pending_operation(self.cluster.attempt)
+        self.clients.workload.pending_operation(self.cluster.attempts.get(&0).copied())
+    }
+
+    /// Returns the current operations of the scripted client and of the one-shot clients.
+    pub fn pending_operations(&self) -> impl Iterator<Item = PendingOperation> {
+        let one_shots = self.clients.one_shots.pending_operations(&self.cluster.attempts);
+        self.pending_operation().into_iter().chain(one_shots)
+    }
+
+    /// Returns whether a client still waits for the operation at this position in the history.
+    pub fn is_in_flight(&self, operation: usize) -> bool {
+        self.clients.workload.operations_in_flight().any(|other| other == operation)
+            || self.pending_operations().any(|pending| pending.operation == operation)
     }
 
     /// Returns the node that the scripted client tries first, if one was set.
@@ -393,22 +407,16 @@ impl Sim {
             | Command::Remove(_)
             | Command::Replace { .. }
             | Command::Transfer(_) => operator.send_request(cluster, command)?,
-            Command::Write { key, value } => {
-                clients.script(cluster, key, Call::Set { value, condition: Condition::Any });
-            }
-            Command::WriteIf { key, value, condition } => {
-                clients.script(cluster, key, Call::Set { value, condition });
-            }
-            Command::Delete { key } => {
-                clients.script(cluster, key, Call::Delete { condition: Condition::Any });
-            }
-            Command::Read { key } => clients.script(cluster, key, Call::Get),
+            Command::SendOnce { place, key, call } => clients.send_once(cluster, place, key, call),
             Command::Retry => clients.retry(cluster),
             Command::PreferNode(node) => clients.workload.prefer_node(node),
             Command::Watch { key, node } => clients.watch(cluster, key, node)?,
             Command::Lock { client, action } => clients.lock(cluster, client, action)?,
             Command::EndFaults => self.end_faults()?,
-            command => cluster.apply(command)?,
+            command => match command.as_request() {
+                Some((key, call)) => clients.script(cluster, key, call),
+                None => cluster.apply(command)?,
+            },
         }
         Ok(())
     }

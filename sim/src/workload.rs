@@ -18,6 +18,7 @@ pub mod lock_client;
 pub(crate) mod observer;
 pub(crate) mod renewer;
 pub(crate) mod requests;
+pub(crate) mod scripted_request;
 pub(crate) mod scripted_watcher;
 pub(crate) mod store_client;
 pub(crate) mod undoer;
@@ -33,18 +34,19 @@ use crate::random::Random;
 use crate::workload::lock_client::PREFIX;
 use attempt::Attempt;
 use raft_kv_consensus::internal::ChunkedVec;
-use raft_kv_protocol::api::{Condition, Item, Read, Session, Write};
+use raft_kv_protocol::api::{Condition, Item, Session};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::client;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{NodeId, Revision};
 use raft_kv_protocol::request::{Reply, Request, Response};
 use raft_kv_protocol::time::Instant;
+use scripted_request::ScriptedRequest;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Capacity of the scripted client's queue. Further operations are dropped.
-const SCRIPT_MAX: usize = 64;
+pub(crate) const SCRIPT_MAX: usize = 64;
 
 /// The shortest think time, which keeps a client from spinning while all nodes are down.
 const THINK_MIN: Duration = Duration::from_millis(1);
@@ -54,8 +56,10 @@ pub(crate) struct Workload {
     options: WorkloadOptions,
     clients: Vec<Client>,
     history: ChunkedVec<Operation>,
-    /// The positions in `history` of the scripted client's operations.
-    pub(crate) scripted_operations: Vec<usize>,
+    /// The requests that commands have made.
+    pub(crate) requests: ChunkedVec<ScriptedRequest>,
+    /// The positions of those that wait for the scripted client.
+    queue: Vec<usize>,
     /// The latest revision of each key that any client has observed.
     newest: BTreeMap<Bytes, Revision>,
     /// Whether a command has told the scripted client to stop waiting for its attempt.
@@ -67,23 +71,23 @@ pub(crate) struct Workload {
 #[derive(Clone, Debug)]
 struct Client {
     requester: Requester,
-    /// Queued operations, which run before any random ones.
-    script: Vec<(Bytes, Call)>,
     in_flight: Option<InFlight>,
     /// The last item that the client read, used to generate conditions.
     seen: Option<Item>,
 }
 
 #[derive(Clone, Debug)]
-struct InFlight {
+pub(crate) struct InFlight {
     /// The operation's position in the history.
-    operation: usize,
+    pub(crate) operation: usize,
+    /// Its position among the scripted requests, if a command has made it.
+    scripted: Option<usize>,
     request: Request,
     /// The key's latest revision that any client had observed when the operation started.
-    newest: Revision,
+    pub(crate) newest: Revision,
 }
 
-/// The state of the scripted client's current operation.
+/// The state of an operation that is in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingOperation {
     /// The operation's position in the history.
@@ -94,14 +98,35 @@ pub struct PendingOperation {
     pub node: Option<NodeId>,
     /// The progress of the current attempt, or `None` between attempts.
     pub attempt: Option<Attempt>,
-    /// When the client retries, unless a response arrives first.
+    /// When the client retries or gives up, unless a response arrives first.
     pub retry_at: Instant,
+    /// Whether the client makes another attempt if this one fails.
+    pub will_retry: bool,
     /// The error code of the last attempt, until the next is sent.
     pub error: Option<&'static str>,
     /// The session and sequence number, if the operation is a write that has been sent.
     pub session: Option<Session>,
-    /// Number of operations queued behind this one.
-    pub queued: usize,
+}
+
+impl PendingOperation {
+    /// Describes the call of `requester`, given its latest `attempt`.
+    pub(crate) fn of(
+        requester: &Requester,
+        in_flight: &InFlight,
+        attempt: Option<Attempt>,
+    ) -> Option<Self> {
+        let current = requester.current.as_ref()?;
+        Some(Self {
+            operation: in_flight.operation,
+            sent: current.sent,
+            node: current.waiting.map(|(host, _)| host.node),
+            attempt: current.waiting.and(attempt),
+            retry_at: current.due_at,
+            will_retry: requester.api == Api::Native,
+            error: current.error,
+            session: attempt.filter(|_| current.sent > 0).and_then(|it| it.session),
+        })
+    }
 }
 
 /// An operation that has just ended.
@@ -119,11 +144,12 @@ impl Workload {
         let idle = WorkloadOptions { timeout, ..WorkloadOptions::default() };
         let options = options.workload.clone().unwrap_or(idle);
         let requester = Requester::new(Api::Native, options.timeout);
-        let client = Client { requester, script: Vec::new(), in_flight: None, seen: None };
+        let client = Client { requester, in_flight: None, seen: None };
         Self {
             clients: vec![client; options.clients as usize + 1],
             history: ChunkedVec::default(),
-            scripted_operations: Vec::new(),
+            requests: ChunkedVec::default(),
+            queue: Vec::new(),
             newest: BTreeMap::new(),
             retries_now: false,
             preferred_node: None,
@@ -138,17 +164,17 @@ impl Workload {
     /// Returns the scripted client's current operation, if any, given its latest `attempt`.
     pub(crate) fn pending_operation(&self, attempt: Option<Attempt>) -> Option<PendingOperation> {
         let client = &self.clients[0];
-        let current = client.requester.current.as_ref()?;
-        Some(PendingOperation {
-            operation: client.in_flight.as_ref()?.operation,
-            sent: current.sent,
-            node: current.waiting.map(|(host, _)| host.node),
-            attempt: current.waiting.and(attempt),
-            retry_at: current.due_at,
-            error: current.error,
-            session: attempt.filter(|_| current.sent > 0).and_then(|it| it.session),
-            queued: client.script.len(),
-        })
+        PendingOperation::of(&client.requester, client.in_flight.as_ref()?, attempt)
+    }
+
+    /// Returns the positions in the history of these clients' operations in flight.
+    pub(crate) fn operations_in_flight(&self) -> impl Iterator<Item = usize> {
+        self.clients.iter().filter_map(|client| Some(client.in_flight.as_ref()?.operation))
+    }
+
+    /// How long a client waits for the response to its first attempt.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.options.timeout
     }
 
     /// Returns the keys of the random workload, plus `key-0`, which only the scripted client
@@ -157,12 +183,20 @@ impl Workload {
         (0..=self.options.keys).map(key)
     }
 
-    /// Queues an operation for the scripted client. The lock clients' keys are reserved, because
-    /// the history must contain every write to the keys that it covers.
-    pub(crate) fn script(&mut self, key: Bytes, call: Call) {
-        let is_reserved = key.starts_with(PREFIX.as_bytes());
-        if !is_reserved && self.clients[0].script.len() < SCRIPT_MAX {
-            self.clients[0].script.push((key, call));
+    /// Records a command's request, and returns its position. The lock clients' keys are reserved,
+    /// because the history must contain every write to the keys that it covers.
+    pub(crate) fn accept(&mut self, request: ScriptedRequest) -> Option<usize> {
+        (!request.key.starts_with(PREFIX.as_bytes())).then(|| {
+            self.requests.push(request);
+            self.requests.len() - 1
+        })
+    }
+
+    /// Queues a request for the scripted client.
+    pub(crate) fn script(&mut self, request: ScriptedRequest) {
+        if self.queue.len() < SCRIPT_MAX {
+            let position = self.accept(request);
+            self.queue.extend(position);
         }
     }
 
@@ -187,8 +221,7 @@ impl Workload {
 
     /// Returns whether all operations have completed.
     pub(crate) fn has_ended(&self) -> bool {
-        let done = |client: &Client| client.in_flight.is_none() && client.script.is_empty();
-        self.clients.iter().all(done)
+        self.queue.is_empty() && self.operations_in_flight().next().is_none()
     }
 
     /// Returns the operator's client number, which follows those of the single-key clients.
@@ -243,26 +276,22 @@ impl Workload {
             Err(_) => return Err(unexpected()),
         };
         let InFlight { operation, newest, .. } = *in_flight;
-        self.finish(cx, returned, result);
+        self.finish(cx, returned, result, &response);
         Ok(Some(Completed { operation, newest, response }))
     }
 
     /// Starts the client's next operation, if it has one.
     fn start_operation(&mut self, cx: &mut Context<'_>) {
         let client = cx.client as usize;
-        let (key, call) = match &mut self.clients[client].script {
-            script if !script.is_empty() => script.remove(0),
-            _ if client == 0 || cx.is_stopped => return,
-            _ => self.random_operation(client, cx.random),
+        let scripted = (client == 0 && !self.queue.is_empty()).then(|| self.queue.remove(0));
+        let (key, call) = match scripted.map(|position| &self.requests[position]) {
+            Some(request) => (request.key.clone(), request.call.clone()),
+            None if client == 0 || cx.is_stopped => return,
+            None => self.random_operation(client, cx.random),
         };
         let count_replicas = cx.random.chance(self.options.count_replicas_ppm);
-        let write = |write| Request::Write { session: None, write, count_replicas };
-        let request = match call.clone() {
-            Call::Get => Read::get(key.clone()).into(),
-            Call::Set { value, condition } => write(Write::set(key.clone(), value, condition)),
-            Call::Delete { condition } => write(Write::delete(key.clone(), condition)),
-        };
-        let Client { requester, in_flight, .. } = &mut self.clients[client];
+        let request = call.to_request(&key, None, count_replicas);
+        let requester = &mut self.clients[client].requester;
         if client > 0 {
             let is_plain = cx.random.chance(self.options.sessionless_ppm);
             requester.api = if is_plain { Api::Plain } else { cx.random_api() };
@@ -271,19 +300,26 @@ impl Workload {
             client > 0 && !cx.is_patient && cx.random.chance(self.options.give_up_ppm);
         let deadline = if is_impatient { cx.random_deadline() } else { Instant::MAX };
         requester.start(cx, client::Call::new(request.clone(), deadline));
-        let newest = self.newest.get(&key).copied().unwrap_or_default();
-        *in_flight = Some(InFlight { operation: self.history.len(), request, newest });
-        if client == 0 {
-            self.scripted_operations.push(self.history.len());
+        self.clients[client].in_flight = Some(self.invoke(cx, key, call, request, scripted));
+    }
+
+    /// Adds an operation of the client of `cx` to the history.
+    pub(crate) fn invoke(
+        &mut self,
+        cx: &Context<'_>,
+        key: Bytes,
+        call: Call,
+        request: Request,
+        scripted: Option<usize>,
+    ) -> InFlight {
+        let operation = self.history.len();
+        if let Some(request) = scripted.and_then(|position| self.requests.get_mut(position)) {
+            request.operation = Some(operation);
         }
-        self.history.push(Operation {
-            client: client as u64,
-            key,
-            call,
-            invoked: cx.now.0,
-            returned: None,
-            result: None,
-        });
+        let newest = self.newest.get(&key).copied().unwrap_or_default();
+        let (client, invoked) = (cx.client, cx.now.0);
+        self.history.push(Operation { client, key, call, invoked, returned: None, result: None });
+        InFlight { operation, scripted, request, newest }
     }
 
     /// Generates a client's next random operation.
@@ -312,11 +348,41 @@ impl Workload {
         (key, Call::Set { value: Bytes::from(value), condition })
     }
 
-    fn finish(&mut self, cx: &mut Context<'_>, returned: Option<Instant>, result: Option<Outcome>) {
+    fn finish(
+        &mut self,
+        cx: &mut Context<'_>,
+        returned: Option<Instant>,
+        result: Option<Outcome>,
+        response: &Response,
+    ) {
         let client = cx.client as usize;
         let in_flight = self.clients[client].in_flight.take().expect("an operation is in flight");
-        let operation =
-            self.history.get_mut(in_flight.operation).expect("recorded when it started");
+        match in_flight.scripted {
+            // A scripted operation must complete, so retry it as a new operation.
+            Some(position) if result.is_none() => self.queue.insert(0, position),
+            Some(position) => self.end_request(position, cx.now, response),
+            None => {}
+        }
+        self.record_result(in_flight.operation, returned, result);
+        // The scripted client has no think time.
+        let think_max = if client == 0 { Duration::ZERO } else { self.options.think_max };
+        cx.pause(think_max);
+    }
+
+    /// Notes the final response to the scripted request at `position`.
+    pub(crate) fn end_request(&mut self, position: usize, now: Instant, response: &Response) {
+        let request = self.requests.get_mut(position).expect("it was accepted");
+        (request.ended_at, request.error) = (Some(now), response.as_ref().err().map(Error::code));
+    }
+
+    /// Completes the operation at `position` in the history.
+    pub(crate) fn record_result(
+        &mut self,
+        position: usize,
+        returned: Option<Instant>,
+        result: Option<Outcome>,
+    ) {
+        let operation = self.history.get_mut(position).expect("recorded when it started");
         operation.returned = returned.map(|at| at.0);
         operation.result = result;
         // Deleting an absent key reports a revision that is not the key's.
@@ -329,14 +395,6 @@ impl Workload {
             let newest = self.newest.entry(operation.key.clone()).or_default();
             *newest = revision.max(*newest);
         }
-        if client == 0 && operation.result.is_none() {
-            // A scripted operation must complete, so retry it as a new operation.
-            let again = (operation.key.clone(), operation.call.clone());
-            self.clients[0].script.insert(0, again);
-        }
-        // The scripted client has no think time.
-        let think_max = if client == 0 { Duration::ZERO } else { self.options.think_max };
-        cx.pause(think_max);
     }
 }
 

@@ -80,6 +80,15 @@ impl Browser {
         self.post("/url", json!({ "url": url }));
     }
 
+    pub(crate) fn reload(&self) {
+        self.post("/refresh", json!({}));
+    }
+
+    /// Presses the browser's Back button.
+    pub(crate) fn back(&self) {
+        self.post("/back", json!({}));
+    }
+
     /// Waits until an element matches the selector. Panics on timeout.
     pub(crate) fn wait_for(&self, selector: &str, timeout: Duration) {
         let deadline = Instant::now() + timeout;

@@ -1,17 +1,18 @@
-//! Pictures saved from the Sandbox.
+//! Files saved from the Sandbox.
 
-use crate::page::Page;
+use crate::imports::drop_file;
+use crate::page::{Page, TIMEOUT};
 use crate::states::BUSY;
 use crate::{Scenario, scenarios};
 
-pub(crate) const FULL: &[Scenario] = scenarios![stage_is_saved_as_png, timeline_is_saved_as_svg];
+pub(crate) const FULL: &[Scenario] =
+    scenarios![stage_is_saved_as_png, timeline_is_saved_as_svg, saved_files_open_their_run];
 
 fn stage_is_saved_as_png(page: &Page) {
     let has_leader_colour = save(
         page,
         "stage-png",
-        "const image = Object.assign(new Image(), { src: link.href }); \
-         await image.decode(); \
+        "const image = await createImageBitmap(blob); \
          const canvas = new OffscreenCanvas(image.width, image.height).getContext('2d'); \
          canvas.drawImage(image, 0, 0); \
          const { data } = canvas.getImageData(0, 0, image.width, image.height); \
@@ -28,15 +29,26 @@ fn timeline_is_saved_as_svg(page: &Page) {
     assert!(svg.starts_with("<svg xmlns") && svg.contains("Leader, term 1"), "{svg:.200}");
 }
 
+fn saved_files_open_their_run(page: &Page) {
+    for kind in ["stage-svg", "stage-png", "timeline", "trace"] {
+        let text = save(page, kind, "return blob.text()");
+        let saved = page.fingerprint();
+        page.open("/#trace");
+        drop_file(page, &text);
+        page.browser.wait_for(".sandbox .node", TIMEOUT);
+        assert_eq!(page.fingerprint(), saved, "{kind}");
+    }
+}
+
 /// Saves a file and intercepts its download. Returns the result of `inspect`, the body of an async
-/// function that can use the download's `link` and `blob`.
+/// function that can use the download's `blob`.
 fn save(page: &Page, kind: &str, inspect: &str) -> String {
     page.open_at_step(BUSY, 159);
     page.browser.script_async(&format!(
-        "const done = arguments[0], inspect = async (link) => {{ {inspect} }}; \
+        "const done = arguments[0], inspect = async () => {{ {inspect} }}; \
          URL.createObjectURL = (blob) => (window.blob = blob, ''); \
          HTMLAnchorElement.prototype.click = \
-             function () {{ inspect(this).then(String, String).then(done) }}; \
+             function () {{ inspect().then(String, String).then(done) }}; \
          document.querySelector('[data-action=\"save:{kind}\"]').click()"
     ))
 }

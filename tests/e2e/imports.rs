@@ -1,4 +1,4 @@
-//! Trace files that are dropped on the static page.
+//! Recordings that are dropped on the static page.
 
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
@@ -9,7 +9,7 @@ pub(crate) const FULL: &[Scenario] =
     scenarios![simulator_trace_opens_in_the_sandbox, recorded_trace_can_be_replayed];
 
 fn simulator_trace_opens_in_the_sandbox(page: &Page) {
-    page.open("/");
+    page.open("/#trace");
     drop_file(page, &simulator_trace());
     page.browser.wait_for(".sandbox .node", TIMEOUT);
     assert!(page.fragment().starts_with("#sandbox/v1."), "{}", page.fragment());
@@ -29,7 +29,7 @@ fn recorded_trace_can_be_replayed(page: &Page) {
     page.assert_accessible("a trace");
 
     drop_file(page, "nonsense");
-    browser.wait_for_text("#notice", "not a valid bundle or trace. Line 1", TIMEOUT);
+    browser.wait_for_text("#notice", "not a valid bundle, recording or trace. Line 1", TIMEOUT);
     assert_eq!(browser.attribute(".cluster", "data-source"), "trace");
     browser.click("[data-action=close-file]");
     browser.wait_for(".cluster[data-source=none]", TIMEOUT);

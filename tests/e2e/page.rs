@@ -2,7 +2,6 @@
 
 use crate::axe;
 use crate::browser::Browser;
-use std::env;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -31,7 +30,11 @@ impl Page {
 
     /// Leaves the page, and undoes the previous scenario's changes to the browser.
     pub(crate) fn reset(&self) {
-        self.browser.script("try { localStorage.clear() } catch {} return ''");
+        // The Sandbox would save its run again while the page is left.
+        self.browser.script(
+            "try { localStorage.clear(); sessionStorage.clear() } catch {} \
+             Storage.prototype.setItem = () => {}; return ''",
+        );
         self.browser.open("about:blank");
         self.browser.set_viewport((1280, 900));
         self.browser.emulate_media(&[]);
@@ -44,6 +47,12 @@ impl Page {
     pub(crate) fn open(&self, path: &str) {
         self.browser.open("about:blank");
         self.browser.open(&format!("http://{}{path}", self.site));
+        self.browser.wait_for("html[data-tab]", TIMEOUT);
+    }
+
+    /// Reloads the page, as the browser's button does.
+    pub(crate) fn reload(&self) {
+        self.browser.reload();
         self.browser.wait_for("html[data-tab]", TIMEOUT);
     }
 

@@ -1,6 +1,7 @@
 //! User journeys in the Sandbox, from opening the page to sharing a run.
 
 use crate::browser::key::{ESCAPE, LEFT};
+use crate::imports::drop_file;
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
 use serde_json::json;
@@ -9,6 +10,8 @@ pub(crate) const MAIN: &[Scenario] = scenarios![
     crashed_leader_is_replaced,
     write_commits_and_can_be_read,
     write_in_a_partition_explains_its_wait_and_completes_after_heal,
+    entry_written_in_the_minority_is_replaced,
+    run_survives_a_reload_back_and_other_tabs,
     partition_is_created_by_lasso_touch_and_keyboard,
     shared_link_restores_the_run_and_its_position,
     what_if_runs_until_the_client_sees_the_harm,
@@ -69,6 +72,58 @@ fn write_in_a_partition_explains_its_wait_and_completes_after_heal(page: &Page) 
     browser.wait_for(".client.stalled", TIMEOUT);
     browser.click("[data-action=heal]");
     browser.wait_for(".client.succeeded", TIMEOUT);
+}
+
+fn entry_written_in_the_minority_is_replaced(page: &Page) {
+    let browser = &page.browser;
+    page.open_at_step(FIVE_NODES, 100);
+    browser.click("[data-action=partition]");
+    for side in ["Minority", "Majority"] {
+        browser.click(&format!("[aria-label={side}] [data-action^=write]"));
+    }
+    page.speed_up(9);
+    browser.click("#play");
+    browser.wait_for_text("#advice", "Now heal", TIMEOUT);
+    browser.wait_for_text("#logs", "x=1", TIMEOUT);
+    browser.click("[data-action=heal]");
+    browser.wait_for_text(".request-list", "was replaced", TIMEOUT);
+    browser.wait_for(".request-list .succeeded", TIMEOUT);
+    browser.click("#read");
+    browser.wait_for_text(".request-list", "Returned 2", TIMEOUT);
+}
+
+fn run_survives_a_reload_back_and_other_tabs(page: &Page) {
+    let browser = &page.browser;
+    page.open_at_step(FIVE_NODES, 100);
+    browser.keys("lw");
+    page.perform("go:300");
+    let state = || {
+        browser.wait_for(".sandbox .node", TIMEOUT);
+        (page.fingerprint(), browser.text("#clock"), browser.text("#details"))
+    };
+    let left = state();
+    page.reload();
+    assert_eq!(state(), left);
+
+    browser.click(".tabs [href='#learn']");
+    browser.wait_for(".learn", TIMEOUT);
+    page.reload();
+    browser.click(".tabs [href='#sandbox']");
+    assert_eq!(state(), left);
+
+    drop_file(page, include_str!("../../web/traces/unsaved-vote.jsonl"));
+    browser.wait_for(".trace-verdict", TIMEOUT);
+    page.reload();
+    browser.back();
+    assert_eq!(state(), left);
+
+    page.perform("go:250");
+    let rewound = state();
+    browser.script("location.hash = '#sandbox/v1.seed=7.nodes=3'; return ''");
+    browser.wait_for("#play[data-playing=true]", TIMEOUT);
+    browser.back();
+    browser.wait_for(".node.down", TIMEOUT);
+    assert_eq!(state(), rewound);
 }
 
 fn partition_is_created_by_lasso_touch_and_keyboard(page: &Page) {

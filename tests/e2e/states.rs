@@ -72,6 +72,9 @@ fn sandbox_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     page.perform("go:100");
     page.perform("partition");
     visit("sandbox-branches");
+    page.perform("write");
+    page.perform("go:200");
+    visit("sandbox-sides");
     page.activate("#present");
     visit("sandbox-presentation");
     page.open_at_step(NINE_NODES, 400);

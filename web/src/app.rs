@@ -1,5 +1,6 @@
 //! The application shell: shows the tab that the address names, and routes input to it.
 
+mod file_kind;
 mod keyboard;
 mod route;
 
@@ -12,9 +13,9 @@ use crate::browser::{address, files, notice};
 use crate::cluster::tab::ClusterTab;
 use crate::learn::tab::LearnTab;
 use crate::render::legend;
-use crate::sandbox::challenge;
 use crate::sandbox::tab::SandboxTab;
 use crate::trace::tab::TraceTab;
+use file_kind::FileKind;
 use route::TabId;
 use wasm_bindgen::closure::Closure;
 use wasm_bindgen::prelude::wasm_bindgen;
@@ -221,32 +222,38 @@ impl App {
         files::read_texts(&files, Box::new(move |files| handle.update(|app| app.open_files(files))))
     }
 
-    /// Only the trace of another Raft can have several files.
     fn open_files(&mut self, mut files: files::Texts) -> Result {
-        let is_expected = self.tabs.last().is_some_and(|tab| tab.id == TabId::Trace);
-        if is_expected || files.iter().any(|(_, text)| raft_kv_check::is_trace(text)) {
-            notice::clear()?;
-            address::replace(TabId::Trace.name());
-            self.follow_address()?;
-            return self.with_tab(move |tab| tab.open_traces(files));
+        let visible = self.tabs.last().map(|tab| tab.id);
+        let kind = match file_kind::recognize(&files, visible == Some(TabId::Trace)) {
+            Ok(kind) => kind,
+            Err(message) => return notice::show(&message),
+        };
+        notice::clear()?;
+        let tab = match kind {
+            FileKind::Run(path) => return self.go_to(&format!("sandbox/{path}")),
+            FileKind::Trace => TabId::Trace,
+            FileKind::Challenge => TabId::Sandbox,
+            FileKind::Cluster => TabId::Cluster,
+        };
+        // The Sandbox makes its own history entry for a challenge.
+        let is_in_sandbox = visible == Some(tab) && tab == TabId::Sandbox;
+        if address::current() != tab.name() && !is_in_sandbox {
+            self.go_to(tab.name())?;
         }
-        let (name, text) = files.swap_remove(0);
-        if text.len() > files::BYTES_MAX {
-            return notice::show(&format!(
-                "The file is larger than {} MiB.",
-                files::BYTES_MAX >> 20
-            ));
-        }
-        self.open_file(name, text)
+        self.with_tab(move |shown| {
+            if tab == TabId::Trace {
+                return shown.open_traces(files);
+            }
+            let (name, text) = files.swap_remove(0);
+            shown.open_file(&name, &text)
+        })
     }
 
-    fn open_file(&mut self, name: String, text: String) -> Result {
-        notice::clear()?;
-        let tab =
-            if challenge::file::has_extension(&name) { TabId::Sandbox } else { TabId::Cluster };
-        address::replace(tab.name());
-        self.follow_address()?;
-        self.with_tab(move |tab| tab.open_file(&name, &text))
+    /// Shows another address at once. The browser's Back button returns to the current one.
+    fn go_to(&mut self, fragment: &str) -> Result {
+        address::duplicate_history_entry();
+        address::replace(fragment);
+        self.follow_address()
     }
 }
 

@@ -12,4 +12,6 @@ mod menu;
 mod player;
 mod screen;
 mod search;
+mod session;
+mod stored;
 pub mod tab;

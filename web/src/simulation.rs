@@ -18,6 +18,7 @@ pub mod event;
 pub mod injection;
 pub mod link;
 pub mod message;
+pub mod picture;
 pub mod play;
 pub mod playback;
 pub mod recipe;

@@ -120,7 +120,9 @@ fn address_selects_the_tab_and_the_default_is_learn() {
 
 #[wasm_bindgen_test]
 fn invalid_addresses_are_reported() {
-    for fragment in ["moon", "sandbox/v1.seed=x", "learn/moon"] {
+    for fragment in
+        ["moon", "sandbox/v1.seed=x", "sandbox/challenges/moon", "trace/moon", "learn/moon"]
+    {
         raft_web::browser::notice::clear().unwrap();
         open(fragment);
         assert_ne!(text("#notice"), "", "{fragment}");
@@ -212,6 +214,48 @@ fn new_setup_starts_a_run_that_keeps_the_injected_bug() {
     change("#seed", "7");
     assert_eq!(count(".node"), 3);
     assert!(address::current().starts_with("sandbox/v1.seed=7.nodes=3.bug=half"));
+}
+
+#[wasm_bindgen_test]
+fn form_describes_the_run_after_a_bad_seed() {
+    open(RECIPE);
+    change("#seed", "abc");
+    assert_eq!(dom::value(&find("#seed")), "2");
+    change("#nodes", "7");
+    assert_eq!(count(".node"), 7);
+}
+
+#[wasm_bindgen_test]
+fn hints_count_in_a_later_attempt() {
+    open("sandbox/challenges/choose-the-leader");
+    click("[data-action=hint]");
+    click("[data-action=leave-challenge]");
+    open("sandbox/challenges/choose-the-leader");
+    press(&["3", "t"]);
+    click("#play");
+    play_until("#verdict.solved");
+    assert!(text("#verdict").starts_with("Solved with 1 of"), "{}", text("#verdict"));
+}
+
+#[wasm_bindgen_test]
+fn link_to_an_example_keeps_its_line() {
+    open("trace/unsaved-vote/20");
+    press(&["ArrowRight"]);
+    assert_eq!(text("#clock"), "unsaved-vote.jsonl:21");
+    click("[data-action=share]");
+    assert_eq!(address::current(), "trace/unsaved-vote/21");
+}
+
+#[wasm_bindgen_test]
+fn typed_output_is_checked_on_request() {
+    open("trace");
+    change("#trace-paste", "no events");
+    click("[data-action=check-text]");
+    assert!(text("#trace-error").starts_with("The trace cannot be read"));
+    change("#trace-paste", r#"{"node":1,"event":"state","term":1,"role":"leader"}"#);
+    click("[data-action=check-text]");
+    assert_eq!(count(".trace-verdict.passed"), 1);
+    click("[data-action=close-file]");
 }
 
 #[wasm_bindgen_test]

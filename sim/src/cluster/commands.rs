@@ -163,6 +163,7 @@ impl Cluster {
             | Command::Delete { .. }
             | Command::Watch { .. }
             | Command::Lock { .. }
+            | Command::SendOnce { .. }
             | Command::EndFaults => unreachable!("the command concerns more than the cluster"),
         }
     }

@@ -35,7 +35,7 @@ impl Cluster {
             Packet::Peer(envelope) => self.checker.on_send(envelope),
             Packet::Request { .. } | Packet::Response { .. } => Stamp::default(),
         };
-        if let Some(attempt) = &mut self.attempt {
+        for attempt in self.attempts.values_mut() {
             attempt.on_send(&packet);
         }
         let (flight, copy) = self.network.send(self.now, (from, start, stamp), to, packet);
@@ -63,7 +63,7 @@ impl Cluster {
         };
         let cut = self.network.is_cut(from, to);
         let is_dropped = lost || is_down || cut || is_unwanted;
-        if let Some(attempt) = &mut self.attempt {
+        for attempt in self.attempts.values_mut() {
             attempt.on_arrival(&flight, is_dropped);
         }
         if is_dropped {

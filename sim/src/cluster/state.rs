@@ -71,8 +71,8 @@ pub(crate) struct Cluster {
     pub(crate) counters: Counters,
     /// The nodes' status reports, if recording is enabled.
     pub(crate) recorder: Option<ReportRecorder>,
-    /// The scripted client's latest attempt.
-    pub(crate) attempt: Option<Attempt>,
+    /// The latest attempt of each scripted request that is in flight, by the number of its client.
+    pub(crate) attempts: BTreeMap<u64, Attempt>,
     /// A node has reported quorum loss, or has refused to start because its data is lost.
     pub(super) is_loss_reported: bool,
     /// Campaigns started because a leader transferred its leadership.
@@ -147,7 +147,7 @@ impl Cluster {
             trace: Trace::new(),
             counters: Counters::default(),
             recorder: None,
-            attempt: None,
+            attempts: BTreeMap::new(),
             is_loss_reported: false,
             transfer_campaigns: 0,
             saw_stale_message: false,

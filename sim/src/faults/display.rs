@@ -77,6 +77,10 @@ impl fmt::Display for Command {
                 write!(f, "set {}={}", Abbreviated(key), Abbreviated(value))
             }
             Self::Read { key } => write!(f, "get {}", Abbreviated(key)),
+            Self::SendOnce { place, key, call } => {
+                let request = Self::request(key.clone(), call.clone());
+                write!(f, "{request} on the side of node {place}")
+            }
             Self::Retry => write!(f, "retry the request"),
             Self::PreferNode(Some(node)) => write!(f, "let the client ask node {node} first"),
             Self::PreferNode(None) => write!(f, "let the client ask any node"),

@@ -1,6 +1,7 @@
 //! Polls the clients, and carries out their actions.
 //!
 //! The single-key clients have the lowest numbers. The operator follows, and then each [`Client`].
+//! The one-shot clients have the highest.
 
 use crate::checker::{Check, Report};
 use crate::client::{Action, Api, Context};
@@ -10,6 +11,7 @@ use crate::memory::flow_of;
 use crate::network::{Endpoint, Packet};
 use crate::options::Options;
 use crate::phases::final_checks::check_history_so_far;
+use crate::phases::one_shots::{self, OneShots};
 use crate::phases::what_if::WhatIf;
 use crate::queue::Event;
 use crate::random::{Purpose, Random, mix};
@@ -21,6 +23,7 @@ use crate::workload::lister::Lister;
 use crate::workload::lock_client::{LockAction, LockClient, LockClientId};
 use crate::workload::observer::Observer;
 use crate::workload::renewer::Renewer;
+use crate::workload::scripted_request::ScriptedRequest;
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use crate::workload::store_client::{Role, StoreClient};
 use crate::workload::undoer::Undoer;
@@ -39,6 +42,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct Clients {
     pub(crate) workload: Workload,
+    pub(crate) one_shots: OneShots,
     pub(crate) watcher: ScriptedWatcher,
     pub(crate) lock_clients: [LockClient; 2],
     pub(super) others: Vec<Client>,
@@ -104,6 +108,7 @@ impl Clients {
             .chain(store.has_undoer.then(|| Client::Undoer(Undoer::new(timeout).into())));
         Self {
             workload: Workload::new(options),
+            one_shots: OneShots::default(),
             watcher: ScriptedWatcher::default(),
             lock_clients: LockClientId::ALL.map(LockClient::new),
             others: others.collect(),
@@ -150,6 +155,8 @@ impl Clients {
         let mut completed = None;
         if client < operator {
             completed = self.workload.poll(&mut cx)?;
+        } else if client >= one_shots::FIRST_NUMBER {
+            completed = self.one_shots.poll(&mut cx, &mut self.workload)?;
         } else if client == ScriptedWatcher::NUMBER {
             self.watcher.poll(&mut cx);
         } else if let Some(id) = LockClientId::from_number(client) {
@@ -171,6 +178,7 @@ impl Clients {
         cluster.set_client_timer(client, timer);
         cluster.counters.operations = self.workload.history().len() as u64;
         if let Some(Completed { operation, newest, response }) = completed {
+            cluster.attempts.remove(&client);
             let check = cluster.checker.on_response(&self.workload.history()[operation], newest);
             cluster.tolerate(check)?;
             self.check_completed(cluster, operation, &response)?;
@@ -210,8 +218,8 @@ impl Clients {
                 if let Api::Local(_) = cluster.client_connections.routes[&ticket].api {
                     return cluster.submit(host.node, ticket, request);
                 }
-                if client == 0 {
-                    cluster.attempt = Some(Attempt::new(host.node, ticket, &request));
+                if client == 0 || client >= one_shots::FIRST_NUMBER {
+                    cluster.attempts.insert(client, Attempt::new(host.node, ticket, &request));
                 }
                 let packet = Packet::Request { ticket, request };
                 cluster.send(Endpoint::Client(client), Endpoint::Node(host.node), packet)
@@ -286,6 +294,24 @@ impl Clients {
         self.poll(cluster, client.number())
     }
 
+    /// Adds a one-shot client beside the node `place`.
+    pub(crate) fn send_once(&mut self, cluster: &Cluster, place: NodeId, key: Bytes, call: Call) {
+        // A run with a fault plan could end before such a client has found a leader.
+        if cluster.options.faults.is_none() {
+            let request = ScriptedRequest::new(key, call, Some(place), cluster.now);
+            self.one_shots.add(&mut self.workload, request);
+        }
+    }
+
+    /// Lets the one-shot clients see what an event or a command has changed.
+    pub(crate) fn follow_one_shots(&mut self, cluster: &mut Cluster) -> Check {
+        if self.one_shots.is_empty() {
+            return Ok(());
+        }
+        let ready = self.one_shots.follow(cluster, &mut self.workload);
+        ready.into_iter().try_for_each(|client| self.poll(cluster, client))
+    }
+
     /// Makes the scripted client stop waiting for its attempt.
     pub(crate) fn retry(&mut self, cluster: &mut Cluster) {
         if self.workload.abandon_attempt() {
@@ -305,7 +331,7 @@ impl Clients {
     /// Queues an operation for the scripted client.
     pub(crate) fn script(&mut self, cluster: &mut Cluster, key: Bytes, call: Call) {
         let idle = self.workload.is_idle();
-        self.workload.script(key, call);
+        self.workload.script(ScriptedRequest::new(key, call, None, cluster.now));
         if idle {
             cluster.wake_client(0);
         }

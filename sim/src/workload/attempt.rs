@@ -1,4 +1,4 @@
-//! Follows an attempt of the scripted client through the cluster, so that a viewer can explain why
+//! Follows an attempt of a scripted request through the cluster, so that a viewer can explain why
 //! it is pending. This does not affect the simulation.
 
 use crate::network::{Endpoint, Flight, Packet};

@@ -11,9 +11,24 @@ pub fn current() -> String {
 /// Replaces the fragment without notifying any tab. Returns whether the browser accepted it:
 /// WebKit allows only 100 changes in 10 seconds, which a held key can exceed.
 pub fn replace(fragment: &str) -> bool {
+    replace_entry(fragment, &JsValue::NULL)
+}
+
+/// Like [`replace`], but also labels the history entry. A reload, Back and Forward keep the label,
+/// whereas following a link to the same address does not.
+pub fn replace_with_label(fragment: &str, label: &str) -> bool {
+    replace_entry(fragment, &label.into())
+}
+
+/// The label of the current history entry, if it has one.
+pub fn label() -> Option<String> {
+    dom::window().history().ok()?.state().ok()?.as_string()
+}
+
+fn replace_entry(fragment: &str, state: &JsValue) -> bool {
     let url = format!("#{fragment}");
     let history = dom::window().history();
-    history.and_then(|it| it.replace_state_with_url(&JsValue::NULL, "", Some(&url))).is_ok()
+    history.and_then(|it| it.replace_state_with_url(state, "", Some(&url))).is_ok()
 }
 
 /// Adds a history entry, so that the Back button returns to the current address after a

@@ -2,9 +2,10 @@
 
 use super::dom::{self, Result};
 use super::{handle, notice};
+use crate::simulation::picture;
 use raft_kv_protocol::order::Order as _;
 use wasm_bindgen::JsCast;
-use web_sys::js_sys::{Array, encode_uri_component};
+use web_sys::js_sys::{Array, Uint8Array, encode_uri_component};
 use web_sys::{
     Blob, CanvasRenderingContext2d, CssStyleDeclaration, Element, File, FileList, FileReader,
     HtmlCanvasElement, HtmlElement, HtmlImageElement, Url, XmlSerializer,
@@ -62,30 +63,27 @@ fn read_rest(mut files: Vec<File>, mut texts: Texts, on_texts: Box<dyn FnOnce(Te
 
 /// Downloads `text` as a file.
 pub fn save_text(name: &str, text: &str) -> Result {
-    let blob = Blob::new_with_str_sequence(&Array::of1(&text.into()))?;
-    let url = Url::create_object_url_with_blob(&blob)?;
-    download(name, &url)?;
-    Url::revoke_object_url(&url)
+    save_blob(name, &Blob::new_with_str_sequence(&Array::of1(&text.into()))?)
 }
 
-/// Downloads an `<svg>` element of the page as a standalone SVG file.
-pub fn save_svg(name: &str, svg: &Element) -> Result {
-    save_text(name, &standalone_svg(svg)?)
+/// Downloads an `<svg>` element of the page as a standalone SVG file, with a link to its run.
+pub fn save_svg(name: &str, svg: &Element, link: &str) -> Result {
+    save_text(name, &standalone_svg(svg, link)?)
 }
 
-/// Downloads an `<svg>` element of the page as a PNG file.
-pub fn save_png(name: &'static str, svg: &Element) -> Result {
+/// Downloads an `<svg>` element of the page as a PNG file, with a link to its run.
+pub fn save_png(name: &'static str, svg: &Element, link: &str) -> Result {
     let image = HtmlImageElement::new()?;
-    let loaded = image.clone();
+    let encoded = String::from(encode_uri_component(&standalone_svg(svg, link)?));
+    let (loaded, link) = (image.clone(), link.to_owned());
     image.set_onload(Some(&handle::once(Box::new(move || {
-        dom::report(png_url(&loaded).and_then(|url| download(name, &url)));
+        dom::report(png(&loaded, &link).and_then(|blob| save_blob(name, &blob)));
     }))));
-    let encoded = String::from(encode_uri_component(&standalone_svg(svg)?));
     image.set_src(&format!("data:image/svg+xml,{encoded}"));
     Ok(())
 }
 
-fn png_url(image: &HtmlImageElement) -> Result<String> {
+fn png(image: &HtmlImageElement, link: &str) -> Result<Blob> {
     let canvas: HtmlCanvasElement = dom::document().create_element("canvas")?.unchecked_into();
     canvas.set_width(image.width() * PNG_SCALE);
     canvas.set_height(image.height() * PNG_SCALE);
@@ -93,10 +91,14 @@ fn png_url(image: &HtmlImageElement) -> Result<String> {
         canvas.get_context("2d")?.ok_or("the canvas has no 2D context")?.unchecked_into();
     context.scale(PNG_SCALE.into(), PNG_SCALE.into())?;
     context.draw_image_with_html_image_element(image, 0.0, 0.0)?;
-    canvas.to_data_url_with_type("image/png")
+    let url = canvas.to_data_url_with_type("image/png")?;
+    let (_, base64) = url.split_once(',').ok_or("the canvas gives no data")?;
+    let mut bytes = Vec::from_iter(dom::window().atob(base64)?.chars().map(|byte| byte as u8));
+    picture::add_to_png(&mut bytes, link);
+    Blob::new_with_u8_array_sequence(&Array::of1(&Uint8Array::from(&*bytes)))
 }
 
-fn standalone_svg(svg: &Element) -> Result<String> {
+fn standalone_svg(svg: &Element, link: &str) -> Result<String> {
     let view_box = svg.get_attribute("viewBox").unwrap_or_default();
     let with_margins = |side: &str| Some(side.split('.').next()?.parse::<u32>().ok()? + 2 * MARGIN);
     let sides: Vec<u32> = view_box.split(' ').filter_map(with_margins).collect();
@@ -109,6 +111,7 @@ fn standalone_svg(svg: &Element) -> Result<String> {
     copy.set_attribute("viewBox", &format!("-{MARGIN} -{MARGIN} {width} {height}"))?;
     copy.set_attribute("width", &width.to_string())?;
     copy.set_attribute("height", &height.to_string())?;
+    copy.set_attribute(picture::KEYWORD, link)?;
     XmlSerializer::new()?.serialize_to_string(&copy)
 }
 
@@ -128,10 +131,11 @@ fn computed_style(element: &Element) -> Result<CssStyleDeclaration> {
     Ok(dom::window().get_computed_style(element)?.ok_or("the element has no computed style")?)
 }
 
-fn download(name: &str, url: &str) -> Result {
+fn save_blob(name: &str, blob: &Blob) -> Result {
+    let url = Url::create_object_url_with_blob(blob)?;
     let link: HtmlElement = dom::document().create_element("a")?.unchecked_into();
-    link.set_attribute("href", url)?;
+    link.set_attribute("href", &url)?;
     link.set_attribute("download", name)?;
     link.click();
-    Ok(())
+    Url::revoke_object_url(&url)
 }

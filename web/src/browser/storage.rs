@@ -1,5 +1,5 @@
-//! The browser's local storage, as for the reader's progress. Where storage is blocked, as in some
-//! frames, nothing is kept.
+//! The browser's local storage, as for the reader's progress, and its session storage, which lasts
+//! as long as one window. Where storage is blocked, as in some frames, nothing is kept.
 
 use super::dom;
 
@@ -12,6 +12,18 @@ pub fn load(key: &str) -> Option<String> {
 pub fn save(key: &str, text: &str) {
     if let Ok(Some(storage)) = dom::window().local_storage() {
         let _ = storage.set_item(key, text);
+    }
+}
+
+/// The text under `key` in session storage. It is outside input.
+pub fn load_from_session(key: &str) -> Option<String> {
+    dom::window().session_storage().ok()??.get_item(key).ok()?
+}
+
+/// Stores `text` under `key` in session storage. If it does not fit, the outdated text is removed.
+pub fn save_in_session(key: &str, text: &str) {
+    if let Ok(Some(storage)) = dom::window().session_storage() {
+        let _ = storage.set_item(key, text).or_else(|_| storage.remove_item(key));
     }
 }
 

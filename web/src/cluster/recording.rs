@@ -1,4 +1,4 @@
-//! Reads the files that record a cluster: bundles and traces. Both are untrusted.
+//! Reads bundles, and recordings of status reports. Both are untrusted.
 
 use super::model::format;
 use super::model::node_history::{NodeHistories, TIME_MAX_US};
@@ -12,7 +12,7 @@ use raft_kv_protocol::time::{Instant, UnixTime};
 use raft_kv_sim::trace::{read_report, read_run};
 use std::time::Duration;
 
-/// The time inserted between two traces that were appended to one file.
+/// The time inserted between two recordings that were appended to one file.
 const TRACE_GAP: Duration = Duration::from_secs(3);
 
 /// How many of a node's latest records are searched for an earlier occurrence of an event.
@@ -27,7 +27,7 @@ pub struct Recording {
     pub history: NodeHistories,
     /// When the recording ends.
     pub end: Instant,
-    /// Whether the file is a trace, which has neither samples nor wall-clock times.
+    /// Whether the file is a recording of status reports: it has no samples or wall-clock times.
     pub is_trace: bool,
     /// Whether an incomplete last line was ignored.
     pub is_truncated: bool,
@@ -89,7 +89,7 @@ fn parse_trace(text: &str) -> Result<Recording, String> {
         let Err(cause) = reader.add_line(line.trim()) else { continue };
         if line.ends_with('\n') || reader.nodes.is_empty() {
             return Err(format!(
-                "This file is not a valid bundle or trace. Line {}: {}.",
+                "This file is not a valid bundle, recording or trace. Line {}: {}.",
                 index + 1,
                 format::truncate(&cause)
             ));

@@ -108,13 +108,14 @@ impl Illustration {
     }
 }
 
-/// Omits the revision and latency of the client's latest result, which the core course does not
-/// explain.
+/// Omits the revision and latency of the client's results, which the core course does not explain.
 fn simplify_response(scene: &mut Scene, sim: &Sim) {
-    let Some(request) = scene.requests.first_mut() else { return };
-    request.status = match sim.history().last().and_then(|operation| operation.result.as_ref()) {
-        Some(Outcome::Written { .. }) => "Confirmed".to_owned(),
-        Some(Outcome::Value { value, .. }) => format!("Returned {}", Abbreviated(value)),
-        _ => return,
-    };
+    for request in &mut scene.requests {
+        let operation = sim.scripted_requests()[request.id as usize].operation;
+        request.status = match operation.and_then(|it| sim.history()[it].result.as_ref()) {
+            Some(Outcome::Written { .. }) => "Confirmed".to_owned(),
+            Some(Outcome::Value { value, .. }) => format!("Returned {}", Abbreviated(value)),
+            _ => continue,
+        };
+    }
 }

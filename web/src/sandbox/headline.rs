@@ -11,20 +11,27 @@ const HOLD_MS: f64 = 1_400.0;
 pub(super) struct Headline {
     text: String,
     changed_at_ms: f64,
-    /// The leader that the stage showed at the latest update.
+    /// The leader that the stage has shown last.
     leader: Option<NodeId>,
+    /// The ID of the request that the stage has shown last, and whether it had ended.
+    request: Option<(u64, bool)>,
     /// The ID of the newest event that was announced.
     announced_event: u64,
     announced_at_ms: f64,
 }
 
 impl Headline {
-    /// Takes note of the leader on the stage. A held text about an election or an earlier leader
-    /// would contradict a new one, so the next text replaces it at once.
-    pub(super) fn set_leader(&mut self, leader: Option<NodeId>) {
-        if std::mem::replace(&mut self.leader, leader) != leader {
+    /// Takes note of the leader and the request on the stage. Returns whether either has changed.
+    /// A held text could contradict them then, so the next text replaces it at once.
+    pub(super) fn follow(&mut self, scene: &Scene) -> bool {
+        let before = (self.leader, self.request);
+        self.leader = scene.leader().map(|leader| leader.id);
+        self.request = scene.current_request().map(|it| (it.id, it.reason.is_none()));
+        let has_changed = before != (self.leader, self.request);
+        if has_changed {
             self.changed_at_ms = f64::NEG_INFINITY;
         }
+        has_changed
     }
 
     /// Offers a new text and returns the one to show. `is_immediate` skips the hold time.
@@ -66,6 +73,9 @@ impl Headline {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::simulation::recipe::Recipe;
+    use crate::simulation::run::Run;
+    use crate::view::builder::{self, ViewOptions};
 
     #[test]
     fn sentence_is_held_but_its_numbers_are_not() {
@@ -78,12 +88,24 @@ mod tests {
     }
 
     #[test]
-    fn sentence_about_a_candidate_is_not_held_beside_a_leader() {
+    fn held_sentence_contradicts_neither_the_leader_nor_the_client() {
+        let mut run = Run::new(Recipe::from_link("v1.do=6000000-set-x-1").unwrap());
         let mut headline = Headline::default();
-        headline.update("Node 1 is a candidate.".into(), 0.0, true);
-        headline.set_leader(Some(NodeId(1)));
-        assert_eq!(headline.update("Node 1 leads.".into(), 10.0, false), "Node 1 leads.");
-        headline.set_leader(Some(NodeId(1)));
-        assert_eq!(headline.update("Committed.".into(), 20.0, false), "Node 1 leads.");
+        let mut has_waited = false;
+        loop {
+            let scene = builder::scene(&run, &ViewOptions::DEFAULT);
+            headline.follow(&scene);
+            // The clock stands still, and only the sentence about the acks is shown on input.
+            let text = narration::headline(&scene);
+            let is_waiting = text.contains("(x=1)") && text.contains("Waiting for acks");
+            has_waited |= is_waiting;
+            let shown = headline.update(text, 0.0, is_waiting || run.steps() == 0);
+            assert!(scene.leader().is_none() || !shown.contains("candidate"), "{shown}");
+            if scene.current_request().is_some_and(|request| request.succeeded.is_some()) {
+                assert!(has_waited && !shown.contains("Waiting for acks"), "{shown}");
+                return;
+            }
+            assert!(run.step());
+        }
     }
 }

@@ -76,6 +76,12 @@ impl Player {
         self.with_challenge(link)
     }
 
+    /// A link to the current moment, or to the latest one that a link can name.
+    pub(super) fn link_to_nearest_moment(&self) -> Link {
+        let link = Link::to_nearest_moment(&self.branches);
+        self.with_challenge(Link { selection: self.selection, ..link })
+    }
+
     /// A link to the start of the recipe.
     pub(super) fn link_to_start(&self) -> Link {
         self.with_challenge(Link::to_start(&self.branches))

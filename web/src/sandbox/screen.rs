@@ -13,7 +13,7 @@ use crate::browser::timeline::TimelineView;
 use crate::render::{self, format::seconds};
 use crate::simulation::playback::typical_latency_us;
 use crate::view::options::ViewOptions;
-use crate::view::scene::Scene;
+use crate::view::scene::{Scene, SideClients};
 use crate::view::{builder, narration};
 use web_sys::Element;
 
@@ -69,6 +69,9 @@ struct Regions {
     banner: Region,
     challenge: Region,
     challenges: Region,
+    senders: Region,
+    advice: Region,
+    side_options: Region,
     toolbar: Region,
     logs: Region,
     details: Region,
@@ -90,6 +93,9 @@ impl Screen {
                 banner: region("#bug-banner")?,
                 challenge: region("#challenge")?,
                 challenges: region("#challenge-list")?,
+                senders: region("#senders")?,
+                advice: region("#advice")?,
+                side_options: region("#side")?,
                 toolbar: region("#toolbar")?,
                 logs: region("#logs")?,
                 details: region("#details")?,
@@ -138,10 +144,14 @@ impl Screen {
             for menu in [&mut scene.toolbar, &mut scene.selection_menu] {
                 menu.items.retain(|it| it.commands.iter().all(|it| attempt.challenge.allows(it)));
             }
+            scene.side_clients = SideClients::default();
         }
         self.turn = (self.turn + 1) % FRAMES_PER_ROUND;
+        let is_outdated = self.headline.follow(&scene);
         let parts = if cause == Cause::Input {
             &PARTS[..]
+        } else if is_outdated {
+            &[Part::Headline]
         } else {
             PARTS.get(self.turn..=self.turn).unwrap_or_default()
         };
@@ -176,7 +186,6 @@ impl Screen {
         self.regions.banner.show(render::checks::banner(banner.as_ref()))?;
         let (now_ms, is_input) = (dom::now_ms(), cause == Cause::Input);
         let element = self.find("#headline")?;
-        self.headline.set_leader(scene.leader().map(|leader| leader.id));
         let text = self.headline.update(narration::headline(scene), now_ms, is_input);
         dom::set_text(&element, &narration::bind_numbers(text));
         if self.timeline.is_dragging() {
@@ -210,6 +219,9 @@ impl Screen {
 
     fn draw_controls(&mut self, player: &Player, scene: &Scene) -> Result {
         let (run, playback) = (player.run(), &player.playback);
+        self.regions.senders.show(render::requests::buttons(&scene.side_clients))?;
+        self.regions.advice.show(render::requests::advice(&scene.side_clients))?;
+        self.regions.side_options.show(render::requests::side_options(&scene.side_clients))?;
         self.regions.toolbar.show(menu::buttons(&scene.toolbar))?;
         dom::set_flag(&self.find("#play")?, "data-playing", playback.is_playing())?;
         let (slider, speed) = (self.find("#speed")?, playback.speed.to_string());

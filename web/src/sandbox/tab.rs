@@ -1,17 +1,21 @@
 //! The controller of the Sandbox tab.
 
-use super::challenge::{self, Attempt, Challenge, Verdict};
+mod challenges;
+mod runs;
+
+use super::challenge::{self, Verdict};
 use super::lasso::Lasso;
-use super::player::{CHALLENGE, HINTS, Notice, Player, with_attempt};
+use super::player::{Notice, Player};
 use super::screen::{Cause, Screen};
 use super::search::SearchWorker;
+use super::session::RunId;
 use super::{client_form, lab};
 use crate::browser::dom::{self, Result};
 use crate::browser::embed::Embed;
 use crate::browser::handle::Handle;
-use crate::browser::storage::{self, Completed};
+use crate::browser::storage::Completed;
 use crate::browser::tab::Tab;
-use crate::browser::{address, files, notice, presentation, timeline};
+use crate::browser::{files, notice, presentation, timeline};
 use crate::render::format::seconds;
 use crate::simulation::branches::Branch;
 use crate::simulation::demos::Demo;
@@ -26,13 +30,10 @@ use crate::view::input::{self, Input};
 use raft_kv_sim::Command;
 use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
 use wasm_bindgen::JsCast;
-use web_sys::{Element, Event, HtmlElement, PointerEvent};
+use web_sys::{Element, Event, PointerEvent};
 
 /// The key in local storage for the space-separated names of the solved challenges.
 const SOLVED_KEY: &str = "raft-kv-solved-challenges";
-
-/// In local storage, the text of an opened challenge has this key, followed by its name.
-const FILE_KEY: &str = "raft-kv-challenge-";
 
 /// The Sandbox tab.
 pub struct SandboxTab {
@@ -51,8 +52,12 @@ pub struct SandboxTab {
     /// The link that was opened last, if the file of its challenge is missing.
     unjudged: Option<Link>,
     embed: Embed,
-    /// The path that this tab last put in the address bar. Empty until it is first shown.
-    path: String,
+    /// The run in `player`. `None` until the tab is first shown.
+    run_id: Option<RunId>,
+    /// The run's state when its address was last opened or written.
+    addressed: Option<Link>,
+    /// Whether a timer is set to update the address.
+    is_address_due: bool,
     is_visible: bool,
 }
 
@@ -75,6 +80,11 @@ impl Tab for SandboxTab {
             event.prevent_default();
             Ok(())
         })?;
+        // A phone may discard a page in the background without a `pagehide`.
+        handle.listen(&dom::window(), "pagehide visibilitychange", |tab, _| {
+            tab.save_run();
+            Ok(())
+        })?;
         // The banner and the list of branches take their space from the stage.
         handle.observe_size(&dom::find(&root, "#stage")?, Self::resize)?;
         Ok(Self {
@@ -87,7 +97,9 @@ impl Tab for SandboxTab {
             has_acted: false,
             unjudged: None,
             embed: Embed::current(),
-            path: String::new(),
+            run_id: None,
+            addressed: None,
+            is_address_due: false,
             is_visible: false,
             handle,
             root,
@@ -95,30 +107,15 @@ impl Tab for SandboxTab {
     }
 
     fn show(&mut self, path: &str) -> Result {
-        if let Some(name) = path.strip_prefix("challenges") {
-            return self.show_challenges(name.trim_start_matches('/'));
+        self.is_visible = true;
+        match path.split_once('/').unwrap_or((path, "")) {
+            ("challenges", name) => self.show_challenges(name.trim_end_matches('/')),
+            _ => self.show_run(path),
         }
-        let is_returning = !std::mem::replace(&mut self.is_visible, true) && path == self.path;
-        if !self.path.is_empty() && (path.is_empty() || is_returning) {
-            self.update_address();
-            return self.draw(Cause::Input);
-        }
-        // The address is left as it is, so that a warning shows again after a reload.
-        match Link::parse_with_extras(path, &["panel", CHALLENGE, HINTS]) {
-            Ok(link) => self.open(&link)?,
-            Err(error) => {
-                self.screen.reset(&self.player)?;
-                notice::show(&error)?;
-            }
-        }
-        path.clone_into(&mut self.path);
-        if path.is_empty() {
-            self.update_address();
-        }
-        self.draw(Cause::Input)
     }
 
     fn hide(&mut self) -> Result {
+        self.save_run();
         self.is_visible = false;
         self.end_search("")
     }
@@ -141,7 +138,7 @@ impl Tab for SandboxTab {
             "panel" => self.screen.set_panel(argument),
             "more" => self.screen.popover.shows_advanced ^= true,
             "present" => presentation::toggle(&self.root)?,
-            "write" | "read" | "delete" | "compare-and-set" => self.send_request(verb)?,
+            "write" | "read" | "delete" | "compare-and-set" => self.send_request(verb, argument)?,
             "new-seed" => self.start_seed(lab::random_seed())?,
             "protocol" => self.set_protocol(argument)?,
             "challenge" => self.start_challenge(argument)?,
@@ -205,7 +202,7 @@ impl Tab for SandboxTab {
         let link = self.link_to_moment();
         let problem = if link.moment.is_none() || Recipe::from_link(&link.recipe.to_link()).is_err()
         {
-            "This run is too long for a link. The Lab can save it as a picture or a trace."
+            "This run is too long for a link. The Lab can save it as a picture or a recording."
         } else if !self.set_address(&link) {
             "The browser limits how often the address may change. Try again in a few seconds."
         } else if !self.player.branches.all().iter().all(Branch::fits_in_link) {
@@ -217,20 +214,7 @@ impl Tab for SandboxTab {
     }
 
     fn open_file(&mut self, _name: &str, text: &str) -> Result {
-        let name = match challenge::file::open(text) {
-            Ok(challenge) => challenge.name,
-            Err(cause) => {
-                return notice::show(&format!("This challenge cannot be opened: {cause}."));
-            }
-        };
-        storage::save(&format!("{FILE_KEY}{name}"), text);
-        match self.unjudged.take().filter(|link| link.extra(CHALLENGE) == Some(name)) {
-            Some(link) => {
-                self.open(&link)?;
-                self.set_address(&link);
-            }
-            None => self.start_challenge(name)?,
-        }
+        self.open_challenge(text)?;
         self.draw(Cause::Input)
     }
 }
@@ -247,9 +231,10 @@ impl SandboxTab {
             self.post_status()?;
         }
         if self.player.playback.is_playing() {
-            self.handle.request_frame(Self::on_frame)?;
+            self.handle.request_frame(Self::on_frame)
+        } else {
+            self.update_address_soon()
         }
-        Ok(())
     }
 
     fn on_frame(&mut self) -> Result {
@@ -283,65 +268,6 @@ impl SandboxTab {
         let notch = dom::value(&dom::find(&self.root, "#speed")?).parse().unwrap_or_default();
         self.player.playback.speed = Speed::from_notch(notch);
         self.draw(Cause::Input)
-    }
-}
-
-/// Runs and their addresses.
-impl SandboxTab {
-    fn open(&mut self, link: &Link) -> Result {
-        const UNJUDGED: &str = "This link is for a challenge from a file. Drop that file on the \
-                                page to have the run judged.";
-        let is_missing = link.extra(CHALLENGE).is_some_and(|name| find_challenge(name).is_none());
-        self.unjudged = is_missing.then(|| link.clone());
-        let warning = self.player.open(link).or(is_missing.then_some(UNJUDGED));
-        self.screen.reset(&self.player)?;
-        self.screen.set_panel(link.extra("panel").unwrap_or_default());
-        self.has_acted = false;
-        let is_new = link.moment.is_none() && link.extra(CHALLENGE).is_none();
-        let autoplays = self.embed.autoplay || (is_new && !self.embed.is_embedded);
-        self.player.playback.set_playing(autoplays && !dom::prefers_reduced_motion());
-        warning.map_or(Ok(()), notice::show)
-    }
-
-    /// Opens another run. The browser's Back button returns to the current moment.
-    fn navigate(&mut self, link: &Link) -> Result {
-        if self.player.branches.all().len() > 1 {
-            notice::show("This is a new run. The Back button returns to your branches.")?;
-        }
-        self.set_address(&self.link_to_moment());
-        address::duplicate_history_entry();
-        self.open(link)?;
-        self.update_address();
-        Ok(())
-    }
-
-    fn link_to_moment(&self) -> Link {
-        self.player.link_to_moment().with_extra("panel", &self.screen.panel())
-    }
-
-    /// Keeps the recipe and its branches in the address, so that a reload loses no command.
-    fn update_address(&mut self) {
-        let is_solved = matches!(self.player.verdict(), Some(Verdict::Solved(_)));
-        let link = if is_solved { self.link_to_moment() } else { self.player.link_to_start() };
-        self.set_address(&link);
-    }
-
-    fn set_address(&mut self, link: &Link) -> bool {
-        self.path = link.to_string();
-        address::replace(&format!("sandbox/{}", self.path))
-    }
-
-    fn switch_branch(&mut self, index: &str) {
-        let Ok(index) = index.parse() else { return };
-        self.player.pause();
-        self.player.branches.switch(index);
-        self.update_address();
-    }
-
-    fn open_full_page(&self) -> Result {
-        let window = dom::window();
-        let url = format!("{}#sandbox/{}", window.location().pathname()?, self.link_to_moment());
-        window.open_with_url_and_target(&url, "_blank").map(drop)
     }
 }
 
@@ -391,9 +317,16 @@ impl SandboxTab {
         Ok(())
     }
 
-    fn send_request(&mut self, verb: &str) -> Result {
-        match client_form::request(&self.root, verb)? {
-            Some(command) => self.issue(vec![command]),
+    fn send_request(&mut self, verb: &str, side: &str) -> Result {
+        let sides = self.screen.stage.scene().map_or(&[][..], |it| &it.side_clients.clients);
+        match client_form::request(&self.root, verb, sides, side.parse().ok())? {
+            Some(command) => {
+                // The client's card has room for only one of the sides' requests.
+                if matches!(command, Command::SendOnce { .. }) {
+                    self.screen.set_panel("client");
+                }
+                self.issue(vec![command])
+            }
             None => notice::show("Enter a key in the Client panel."),
         }
     }
@@ -454,67 +387,6 @@ impl SandboxTab {
     }
 }
 
-/// Challenges.
-impl SandboxTab {
-    /// Starts the challenge with this name, or else lists all challenges beside the current run.
-    fn show_challenges(&mut self, name: &str) -> Result {
-        match Challenge::named(name) {
-            Some(challenge) => {
-                let attempt = Attempt::with_seed(challenge, lab::random_seed());
-                self.show(&link_to_setup(&attempt).to_string())?;
-                self.update_address();
-                Ok(())
-            }
-            None => {
-                self.show("")?;
-                dom::find(&self.root, "#challenges")?.unchecked_ref::<HtmlElement>().show_popover()
-            }
-        }
-    }
-
-    /// Starts a challenge. If it is the current one, its seed and its hints stay.
-    fn start_challenge(&mut self, name: &str) -> Result {
-        let Some(challenge) = Challenge::named(name) else { return Ok(()) };
-        let previous = self.player.attempt.as_ref().filter(|it| it.challenge.name == name);
-        let link = match previous {
-            Some(attempt) => link_to_setup(attempt),
-            None => link_to_setup(&Attempt::with_seed(challenge, lab::random_seed())),
-        };
-        dom::close_popovers()?;
-        self.navigate(&link)?;
-        // On a phone, the button is far below the challenge.
-        dom::window().scroll_to_with_x_and_y(0.0, 0.0);
-        Ok(())
-    }
-
-    /// Draws the challenge. When the user has just solved it, the address becomes the solution.
-    fn judge(&mut self, cause: Cause) -> Result {
-        let verdict = self.player.verdict();
-        let has_changed = std::mem::replace(&mut self.verdict, verdict) != verdict;
-        if let (Some(attempt), Some(Verdict::Solved(_))) = (&self.player.attempt, verdict)
-            && has_changed
-            && self.has_acted
-        {
-            self.solved.insert(attempt.challenge.name);
-            self.update_address();
-        }
-        if has_changed || cause == Cause::Input {
-            self.screen.draw_challenge(&self.player, verdict, self.solved.names())?;
-        }
-        Ok(())
-    }
-}
-
-fn link_to_setup(attempt: &Attempt) -> Link {
-    with_attempt(Link::new(attempt.start().recipe().clone()), attempt)
-}
-
-/// The challenge with this name, which may be a file that was opened before the page was loaded.
-fn find_challenge(name: &str) -> Option<&'static Challenge> {
-    let stored = || challenge::file::open(&storage::load(&format!("{FILE_KEY}{name}"))?).ok();
-    Challenge::named(name).or_else(stored)
-}
-
 /// The Lab's actions.
 impl SandboxTab {
     fn on_lab_change(&mut self, event: &Event) -> Result {
@@ -527,7 +399,11 @@ impl SandboxTab {
         }
         match self.screen.lab.seed() {
             Some(seed) => self.start_seed(seed)?,
-            None => notice::show("A seed is a whole number, such as 42.")?,
+            None => {
+                // The form must describe the run, which has not changed.
+                self.screen.lab.show_setup(self.player.run())?;
+                notice::show("A seed is a whole number, such as 42.")?;
+            }
         }
         self.draw(Cause::Input)
     }
@@ -611,18 +487,19 @@ impl SandboxTab {
     }
 
     fn save(&self, kind: &str) -> Result {
+        let link = self.player.link_to_nearest_moment().to_string();
         match kind {
-            "stage-svg" => files::save_svg("raft-stage.svg", self.screen.stage.svg()),
-            "stage-png" => files::save_png("raft-stage.png", self.screen.stage.svg()),
-            "timeline" => files::save_svg("raft-timeline.svg", self.screen.timeline.svg()),
+            "stage-svg" => files::save_svg("raft-stage.svg", self.screen.stage.svg(), &link),
+            "stage-png" => files::save_png("raft-stage.png", self.screen.stage.svg(), &link),
+            "timeline" => files::save_svg("raft-timeline.svg", self.screen.timeline.svg(), &link),
             "trace" => {
                 let run = self.player.run();
                 let (text, is_complete) = trace::write(run.recipe(), run.record().steps());
                 if !is_complete {
                     let limit = trace::BYTES_MAX >> 20;
-                    notice::show(&format!("The trace was truncated at {limit} MiB."))?;
+                    notice::show(&format!("The recording was truncated at {limit} MiB."))?;
                 }
-                files::save_text("raft-trace.jsonl", &text)
+                files::save_text("raft-recording.jsonl", &text)
             }
             _ => Ok(()),
         }

@@ -118,6 +118,17 @@ impl Link {
         Self { branches: branches.to_link(), ..Self::to_run(branches.run()) }
     }
 
+    /// Like [`Link::to_moment`], but beyond [`STEPS_MAX`] it leads to the latest moment that a link
+    /// can name.
+    pub fn to_nearest_moment(branches: &Branches) -> Self {
+        let link = Self::to_moment(branches);
+        let latest = || {
+            let (steps, _, fingerprint) = branches.run().furthest_within(STEPS_MAX);
+            Moment { steps, fingerprint, clock: None, end: None }
+        };
+        Self { moment: Some(link.moment.unwrap_or_else(latest)), build: None, ..link }
+    }
+
     /// A link to the start of the current branch that includes the other branches.
     pub fn to_start(branches: &Branches) -> Self {
         Self { moment: None, build: Some(build()), ..Self::to_moment(branches) }

@@ -264,6 +264,7 @@ mod tests {
     use raft_kv_consensus::Goal;
     use raft_kv_protocol::api::Condition;
     use raft_kv_sim::MessageAction;
+    use raft_kv_sim::linearizability::Call;
     use raft_kv_sim::lock_client::{LockAction, LockClientId};
     use std::time::Duration;
 
@@ -327,6 +328,12 @@ mod tests {
             Command::PreferNode(Some(node)),
             Command::PreferNode(None),
             Command::Retry,
+            Command::SendOnce { place: node, key: key(), call: Call::Get },
+            Command::SendOnce {
+                place: node,
+                key: key(),
+                call: Call::Set { value: value(), condition: Condition::Value("old".into()) },
+            },
             Command::Watch { key: key(), node },
             lock(LockAction::Acquire),
             lock(LockAction::Pause),
@@ -425,6 +432,7 @@ mod tests {
             "v1.do=1-lossy-1-2-1000001",
             "v1.do=1-drop--1",
             "v1.do=1-swap-k-1",
+            "v1.do=1-once-1-crash-1",
             &long,
             &many,
         ];

@@ -5,11 +5,12 @@
 
 use raft_kv_consensus::VoteRejection;
 use raft_kv_protocol::api::TxnResult;
+use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::{EntryId, NodeId};
 use raft_kv_protocol::request::{Reply, Response};
 use raft_kv_protocol::time::micros;
 use raft_kv_sim::display::{Abbreviated, DisplayCondition, DisplayResponse};
-use raft_kv_sim::linearizability::{Call, Operation};
+use raft_kv_sim::linearizability::Call;
 use raft_kv_sim::{Command, MessageAction, Property, Violation};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,9 +32,9 @@ pub fn summary(violation: &Violation) -> &str {
 }
 
 /// A short label for a client operation, such as `x = 1` or `get x`.
-pub fn operation(operation: &Operation) -> String {
-    let key = Abbreviated(&operation.key);
-    match &operation.call {
+pub fn operation(key: &Bytes, call: &Call) -> String {
+    let key = Abbreviated(key);
+    match call {
         Call::Set { value, condition } => {
             format!("{key} = {}{}", Abbreviated(value), DisplayCondition(condition))
         }

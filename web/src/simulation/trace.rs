@@ -1,4 +1,4 @@
-//! Exports a run as a trace file, in the format of `raft-cli --json events`: one status report in
+//! Exports a run as a recording, in the format of `raft-cli --json events`: one status report in
 //! JSON per line. A final line holds a link to the run.
 
 use crate::simulation::link::{Link, Moment};
@@ -6,10 +6,10 @@ use crate::simulation::play::Play;
 use crate::simulation::recipe::Recipe;
 use raft_kv_sim::trace::{print_report, print_run, read_run};
 
-/// The size limit of a trace: about 20,000 reports, which a browser parses in 1 to 2 seconds.
+/// The size limit of a recording: about 20,000 reports, which a browser parses in 1 to 2 seconds.
 pub const BYTES_MAX: usize = 16 << 20;
 
-/// Returns the trace of the first `steps` steps of a recipe, and whether it is complete. A trace
+/// Returns the recording of the first `steps` steps of a recipe, and whether it is complete. One
 /// that would exceed [`BYTES_MAX`] ends early, without a link.
 pub fn write(recipe: &Recipe, steps: u64) -> (String, bool) {
     let (mut play, mut text) = (Play::new(recipe), String::new());
@@ -36,7 +36,7 @@ fn push_line(text: &mut String, line: &str) -> bool {
     fits
 }
 
-/// The link at the end of a trace, if there is one and this simulator reproduces its run.
+/// The link at the end of a recording, if there is one and this simulator reproduces its run.
 pub fn link(trace: &str) -> Option<Link> {
     let last_line = trace.trim_end().lines().next_back()?.trim();
     let link = Link::parse(read_run(last_line)?).ok()?;

@@ -44,6 +44,8 @@ pub struct TraceTab {
     replay: Option<Replay>,
     /// The name of the sample that is open, if it is not the user's file.
     sample: Option<&'static str>,
+    /// The number of the line that the address names, until the sample has been checked.
+    linked_line: Option<usize>,
     /// During playback, the time of the latest frame in milliseconds.
     played_at_ms: Option<f64>,
 }
@@ -61,7 +63,6 @@ impl Tab for TraceTab {
         handle.observe_size(&scroller, Self::draw_lines)?;
         handle.listen(&scroller, "scroll", |tab, _| tab.draw_lines())?;
         handle.listen(&dom::html(), "paste", Self::on_paste)?;
-        handle.listen(&find("#trace-paste")?.into(), "input", Self::on_typed)?;
         handle.listen(&find("#trace-filter")?.into(), "input", Self::on_filter)?;
         handle.listen(&find("#trace-test")?.into(), "change", Self::on_test_chosen)?;
         let mut stage = StageView::new(&area)?;
@@ -77,6 +78,7 @@ impl Tab for TraceTab {
             opening: None,
             replay: None,
             sample: None,
+            linked_line: None,
             played_at_ms: None,
             stage,
             handle,
@@ -85,17 +87,26 @@ impl Tab for TraceTab {
     }
 
     fn show(&mut self, path: &str) -> Result {
-        match SAMPLES.iter().find(|sample| sample.name == path) {
-            Some(sample) if self.sample != Some(sample.name) => {
-                self.open(vec![(format!("{path}.jsonl"), sample.text.to_owned())])?;
-                self.sample = Some(sample.name);
+        let (name, line) = path.split_once('/').unwrap_or((path, ""));
+        match SAMPLES.iter().find(|sample| sample.name == name) {
+            Some(sample) => {
+                self.linked_line = line.parse().ok();
+                if self.sample == Some(sample.name) {
+                    self.go_to_linked_line();
+                } else {
+                    self.open(vec![(format!("{name}.jsonl"), sample.text.to_owned())])?;
+                    self.sample = Some(sample.name);
+                }
             }
-            // The Back button leads from a sample to the list. The user's own trace stays open.
-            None if self.sample.take().is_some() => {
-                self.opening = None;
-                self.replay = None;
+            None => {
+                // The Back button leads from a sample to the list. The user's own trace stays open.
+                if self.sample.take().is_some() {
+                    (self.opening, self.replay) = (None, None);
+                }
+                if !path.is_empty() {
+                    notice::show("That example does not exist. Choose one from the list.")?;
+                }
             }
-            _ => {}
         }
         // An element that has been out of the document has lost its scroll position.
         self.reader.follow_cursor();
@@ -110,6 +121,10 @@ impl Tab for TraceTab {
     fn action(&mut self, verb: &str, argument: &str) -> Result {
         if let Some(file) = DOWNLOADS.iter().find(|file| verb == "save" && file.name == argument) {
             return files::save_text(file.name, file.text);
+        }
+        if verb == "check-text" {
+            let text = dom::value(&dom::find(&self.root, "#trace-paste")?);
+            return self.open(vec![(PASTED.to_owned(), text)]);
         }
         let Some(replay) = &mut self.replay else { return Ok(()) };
         let was_playing = self.played_at_ms.take().is_some();
@@ -170,11 +185,14 @@ impl Tab for TraceTab {
     }
 
     fn prepare_link(&mut self) -> Result<bool> {
-        let is_private = self.replay.is_some() && self.sample.is_none();
-        if is_private {
+        let Some(replay) = &self.replay else { return Ok(true) };
+        let Some(sample) = self.sample else {
             notice::show("Your trace stays on your computer, so no link can show it.")?;
-        }
-        Ok(!is_private)
+            return Ok(false);
+        };
+        address::replace(&format!("trace/{sample}/{}", replay.lines.all[replay.row()].number));
+        self.played_at_ms = None;
+        self.draw().map(|()| true)
     }
 
     fn open_traces(&mut self, files: Texts) -> Result {
@@ -228,7 +246,17 @@ impl TraceTab {
         dom::set_value(&choice, &test.to_string())?;
         dom::set_hidden(&choice, output.suite.runs.len() == 1)?;
         self.open_test(Rc::new(output), test)?;
+        self.go_to_linked_line();
+        dom::set_value(&dom::find(&self.root, "#trace-paste")?, "")?;
         self.show_status("", None)
+    }
+
+    fn go_to_linked_line(&mut self) {
+        if let Some(replay) = &mut self.replay
+            && let Some(row) = self.linked_line.take().and_then(|it| replay.lines.find(None, it))
+        {
+            replay.seek_row(row);
+        }
     }
 
     fn open_test(&mut self, output: Rc<Output>, test: usize) -> Result {
@@ -321,16 +349,5 @@ impl TraceTab {
         let clipboard: DataTransfer =
             Reflect::get(event, &"clipboardData".into())?.unchecked_into();
         self.open_traces(vec![(PASTED.to_owned(), clipboard.get_data("text/plain")?)])
-    }
-
-    /// A phone's keyboard inserts the clipboard without a `paste` event.
-    fn on_typed(&mut self, _: &Event) -> Result {
-        let field = dom::find(&self.root, "#trace-paste")?;
-        let text = dom::value(&field);
-        if !text.contains('\n') || !raft_kv_check::is_trace(&text) {
-            return Ok(());
-        }
-        dom::set_value(&field, "")?;
-        self.open_traces(vec![(PASTED.to_owned(), text)])
     }
 }

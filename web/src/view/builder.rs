@@ -12,6 +12,7 @@ mod network;
 mod node;
 mod requests;
 pub mod rules;
+mod side_clients;
 pub mod timeline;
 
 pub use crate::view::options::ViewOptions;
@@ -21,7 +22,7 @@ use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
 use crate::view::layout::Layout;
 use crate::view::scene::menu::Menu;
-use crate::view::scene::{Node, Outlook, Scene};
+use crate::view::scene::{Node, Outlook, Scene, SideClients};
 use crate::view::{election, query};
 use raft_kv_consensus::Body;
 use raft_kv_sim::{Endpoint, Flight, Sim};
@@ -56,6 +57,7 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
         },
         logs: logs::build(run, options, &nodes),
         requests: Vec::new(),
+        side_clients: SideClients::default(),
         preferred_node: sim.preferred_node(),
         events: newest(query::past_events(run), EVENTS_MAX, &|_| true),
         selection: options.selection,
@@ -70,6 +72,7 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
     };
     // These parts depend on the rest of the scene.
     scene.requests = requests::build(run, &scene);
+    scene.side_clients = side_clients::build(run, &scene);
     scene.toolbar = menu::cluster::toolbar(&scene);
     scene.cluster_menu = menu::cluster::menu(run, &scene);
     scene.selection_menu = menu::for_selection(run, &scene).unwrap_or_default();

@@ -56,7 +56,7 @@ fn cluster_state(scene: &Scene) -> String {
 
 /// If a request is stalled, its status replaces everything after the headline's first sentence.
 fn mention_stalled_request(scene: &Scene, headline: String) -> String {
-    let Some(request) = scene.requests.first().filter(|request| request.stalled) else {
+    let Some(request) = scene.current_request().filter(|request| request.stalled) else {
         return headline;
     };
     let fact = headline.split(". ").next().unwrap_or_default().trim_end_matches('.');

@@ -13,7 +13,7 @@ pub mod timeline;
 pub use message::{Message, MessageDetails};
 pub use network::{Degradation, Link, Side};
 pub use node::{Ballot, BallotState, LeaderWait, Machine, Membership, Node};
-pub use request::Request;
+pub use request::{Request, SideClient, SideClients};
 
 use crate::simulation::event::RunEvent;
 use crate::simulation::message::MessageKind;
@@ -64,8 +64,10 @@ pub struct Scene {
     pub selected_message: Option<MessageDetails>,
     /// The visible part of each node's log.
     pub logs: Logs,
-    /// The user's latest requests, newest first. Only the first can be pending.
+    /// The user's latest requests, newest first.
     pub requests: Vec<Request>,
+    /// Where the user can send requests during a partition.
+    pub side_clients: SideClients,
     /// The node that the user's client tries first.
     pub preferred_node: Option<NodeId>,
     /// The latest events, newest first.
@@ -109,6 +111,11 @@ impl Scene {
     pub fn leader(&self) -> Option<&Node> {
         let leaders = self.nodes.iter().filter(|node| node.role == Role::Leader);
         leaders.max_by_key(|node| node.term)
+    }
+
+    /// The request with the latest news, which the stage and the headline show.
+    pub fn current_request(&self) -> Option<&Request> {
+        self.requests.iter().max_by_key(|request| (request.changed_at, request.id))
     }
 
     /// The voting members.

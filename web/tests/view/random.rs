@@ -37,8 +37,14 @@ impl RandomUser {
     pub(crate) fn act(&mut self, run: &mut Run) {
         let scene = scene(run);
         let selection = match self.below(10) {
-            0 => return play(run, "get-x"),
-            1 => return play(run, &format!("set-x-{}", run.steps())),
+            kind @ (0 | 1) => {
+                let clients = &scene.side_clients.clients;
+                let side = clients.get(run.steps() as usize % (clients.len() + 1));
+                let prefix = side.map_or(String::new(), |side| format!("once-{}-", side.place));
+                let request =
+                    if kind == 0 { "get-x".to_owned() } else { format!("set-x-{}", run.steps()) };
+                return play(run, &(prefix + &request));
+            }
             2 => self.choose(&scene.links).map(|link| Selection::Link(link.pair.0, link.pair.1)),
             3 => self.choose(&scene.messages).map(|message| Selection::Message(message.id)),
             4..7 => self.choose(&scene.nodes).map(|node| Selection::Node(node.id)),
@@ -113,9 +119,12 @@ fn pending_request_always_has_a_specific_and_true_reason() {
             user.act(&mut run);
             for _ in 0..4 {
                 play(&mut run, "0.17");
-                let request = scene(&run).requests.remove(0);
-                assert_eq!(request.reason.is_some(), run.sim().pending_operation().is_some());
-                if request.reason.is_some() {
+                let scripted = run.sim().scripted_requests().iter();
+                let waiting = scripted.filter(|request| request.ended_at.is_none()).count();
+                let mut requests = scene(&run).requests;
+                requests.retain(|request| request.reason.is_some());
+                assert_eq!(requests.len(), waiting);
+                for request in requests {
                     let is_valid = request.status.len() <= 32 && is_true(&run, &request);
                     assert!(is_valid, "{}: {request:?}", location(&run));
                     patterns.insert(pattern(&request.status));

@@ -8,7 +8,7 @@ use raft_web::view::scene::{Request, Scene};
 use std::time::Duration;
 
 fn request(run: &Run) -> Request {
-    scene(run).requests.remove(0)
+    scene(run).current_request().unwrap().clone()
 }
 
 fn has_succeeded(scene: &Scene) -> bool {
@@ -48,7 +48,7 @@ fn write_forwarded_into_a_partition_is_explained_and_completes_after_heal() {
     assert_eq!(
         request(&run).reason.unwrap(),
         "Lost: the write that node 1 forwarded to leader 4. Node 1 cannot reach node 4. \
-         The client times out in 8 s, and retries."
+         The client times out in 8 s, and retries. (700 ms so far)"
     );
     assert_contains(&headline(&run), "The request is waiting: node 1 cannot reach node 4.");
     press(&mut run, None, "Heal");
@@ -82,7 +82,7 @@ fn stalled_request_names_the_fault() {
         ("ask-1 pause-1 set-x-2 1", "Node 1 is paused", "times out in 7 s"),
         ("ask-1 pause-4 set-x-2 1", "Node 4 is paused", "received the request"),
         ("ask-1 crash-4 set-x-2 1", "Node 4 is down", "node 1 forwarded to leader 4"),
-        ("ask-1 split-1 5 set-x-2 0.24", "Node 1 knows no leader", "will have to retry"),
+        ("ask-1 split-1 5 set-x-2 0.24", "Node 1 knows no leader", "this attempt has failed"),
         ("ask-1 split-1 set-x-2 0.5 healall", "No reply; retry within 8 s", "Lost: the write"),
         ("ask-1 cut-4-1 set-x-2 1.3", "Node 4 cannot reach node 1", "response from node 4"),
         ("ask-4 split-4-5 set-x-2 1", "Stored on 2 of 5 nodes; needs 3", "Needs 3 to commit"),
@@ -91,7 +91,7 @@ fn stalled_request_names_the_fault() {
         ("ask-4 split-4-5 get-x 1", "Leader 4 has no majority", "confirms its leadership"),
         ("ask-5 split-4-5 get-x 1", "Leader 4 has no majority", "ReadIndex"),
         ("ask-1 split-4-5 get-x 1", "Node 1 cannot reach node 4", "ReadIndex"),
-        ("ask-4 pause-4 set-x-2 set-x-3 1", "Node 4 is paused", "1 more queued"),
+        ("ask-4 pause-4 set-x-2 set-x-3 1", "Node 4 is paused", "received the request"),
     ] {
         let request = request(&five(script));
         assert!(request.stalled && request.status.starts_with(status), "{script}: {request:?}");
@@ -164,4 +164,79 @@ fn paused_leader_costs_the_client_at_most_one_timeout() {
         // One timeout, one backoff, and the write itself.
         assert!((run.sim().now() - elected_at).as_secs() <= 12, "seed {seed}");
     }
+}
+
+#[test]
+fn queued_write_has_a_row_and_its_time_counts_from_the_click() {
+    let mut run = five("ask-4 pause-4 set-x-2 set-x-3 1");
+    let queued = scene(&run).requests.remove(0);
+    assert_eq!((&*queued.label, &*queued.status), ("x = 3", "Queued"));
+    assert_contains(&queued.reason.unwrap(), "(1.0 s so far)");
+    let clicked_at = run.sim().now().0 - 1_000_000;
+    play(&mut run, "resume-4");
+    let scene = until(&mut run, has_succeeded);
+    let took_ms = (scene.now.0 - clicked_at) / 1_000;
+    let expected = format!("({}.{} s)", took_ms / 1_000, took_ms % 1_000 / 100);
+    assert_contains(&scene.requests[0].status, &expected);
+}
+
+/// Sends a request, such as `get-x`, with the button of the side that has this name.
+fn send_from(run: &mut Run, side: &str, request: &str) {
+    let clients = scene(run).side_clients.clients;
+    let place = clients.iter().find(|client| client.name == side).expect(side).place;
+    play(run, &format!("once-{place}-{request}"));
+}
+
+fn advises(scene: &Scene, text: &str) -> bool {
+    scene.side_clients.advice.as_ref().is_some_and(|advice| advice.contains(text))
+}
+
+#[test]
+fn following_the_advice_shows_the_entry_of_the_minority_replaced() {
+    for seed in 0..sweep::size(14, 200) {
+        let mut run = varied_playground(seed, 3 + seed % 3);
+        until(&mut run, has_converged);
+        press(&mut run, None, "Partition");
+        assert!(advises(&scene(&run), "Write on both sides"), "seed {seed}");
+        play(&mut run, "1");
+        send_from(&mut run, "Minority", "set-x-1");
+        send_from(&mut run, "Majority", "set-x-2");
+        until(&mut run, |scene| advises(scene, "Now heal"));
+        press(&mut run, None, "Heal");
+        let scene = until(&mut run, |scene| scene.requests[1].status.ends_with("was replaced"));
+        assert_eq!(scene.current_request(), Some(&scene.requests[1]), "seed {seed}");
+        play(&mut run, "10 get-x");
+        let scene = until(&mut run, has_succeeded);
+        assert_contains(&scene.requests[0].status, "Returned 2");
+    }
+}
+
+#[test]
+fn only_the_majority_serves_a_read() {
+    let mut run = five("split-4-5");
+    send_from(&mut run, "Minority", "get-x");
+    send_from(&mut run, "Majority", "get-x");
+    assert_eq!(scene(&run).requests[0].status, "Node 1’s side has no leader");
+    play(&mut run, "12");
+    let requests = scene(&run).requests;
+    assert_contains(&requests[0].status, "Returned 1");
+    assert_eq!(requests[1].succeeded, Some(false), "{requests:?}");
+}
+
+#[test]
+fn user_who_is_too_late_for_the_minority_can_rewind() {
+    let mut run = five("split-4-5 10");
+    let sides = scene(&run).side_clients;
+    assert_contains(&sides.advice.unwrap(), "Node 4 has stepped down");
+    run.seek(sides.rewind_to.unwrap());
+    assert!(advises(&scene(&run), "Write on both sides"));
+}
+
+#[test]
+fn many_unconfirmed_writes_pass_the_checks() {
+    let mut run = five("split-4-5");
+    (0..30).for_each(|value| send_from(&mut run, "Minority", &format!("set-x-a{value}")));
+    play(&mut run, "10 healall 5 set-x-2 get-x 5");
+    assert_contains(&request(&run).status, "Returned 2");
+    assert_eq!(run.sim().violation(), None);
 }

@@ -1,8 +1,8 @@
-//! Tests of the scripted watcher and the lock clients.
+//! Tests of the scripted watcher, the lock clients and the one-shot clients.
 
 use crate::workload::lock_client::LockClientId::{A, B};
 use crate::workload::lock_client::{LockAction, LockClientId, PROTECTED_KEY};
-use crate::{Command, Options, Sim};
+use crate::{Command, Fate, Options, Sim};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::NodeId;
 use std::time::Duration;
@@ -83,4 +83,27 @@ fn running_holder_keeps_the_lock_through_a_failover() {
     lock(sim, B, LockAction::Acquire);
     assert_eq!(value(sim, LOCK_KEY), Some("A".into()));
     assert!(matches!(sim.lock_client(B).last_result(), Some((_, false))));
+}
+
+#[test]
+fn one_shot_write_in_a_minority_is_replaced_and_never_repeated() {
+    for seed in 0..10 {
+        let sim = &mut Sim::new(Options::playground(seed, 3));
+        run(sim, Command::HealAll);
+        let leader = sim.cluster.leader_id().unwrap();
+        sim.command(Command::IsolateLeader);
+        for (place, key) in [(leader, "minority"), (NodeId(leader.0 % 3 + 1), "majority")] {
+            let write = Command::Write { key: key.into(), value: "1".into() };
+            let (key, call) = write.as_request().unwrap();
+            sim.command(Command::SendOnce { place, key, call });
+        }
+        sim.run_until(sim.now() + Duration::from_secs(30));
+        let fate =
+            |sim: &Sim, request: usize| Some(sim.scripted_requests()[request].entry?.fate?.0);
+        assert_eq!([fate(sim, 0), fate(sim, 1)], [None, Some(Fate::Committed)], "seed {seed}");
+        run(sim, Command::HealAll);
+        assert_eq!(fate(sim, 0), Some(Fate::Replaced), "seed {seed}");
+        assert_eq!((value(sim, "minority"), value(sim, "majority")), (None, Some("1".into())));
+        assert!(sim.clients.one_shots.is_empty() && sim.cluster.attempts.is_empty());
+    }
 }

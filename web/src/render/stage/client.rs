@@ -16,7 +16,7 @@ pub(super) fn draw(scene: &Scene, options: &StageOptions) -> Vec<VNode> {
     let is_strip = scene.layout.is_client_on_top();
     let target = scene.preferred_node.filter(|_| options.interactive && !is_strip);
     let name = target.map_or("Client".to_owned(), |node| format!("Client → node {node}"));
-    let request = scene.requests.first();
+    let request = scene.current_request();
     let mut parts = vec![svg::rect("client-card", card)];
     parts.extend(match request {
         Some(request) if is_strip => strip(card, &name, request),

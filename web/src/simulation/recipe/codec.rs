@@ -77,6 +77,10 @@ pub(super) fn format_command(command: &Command) -> Option<String> {
         Command::Retry => ("retry", &[]),
         Command::Watch { ref key, node } => return Some(format!("watch-{}-{node}", escape(key))),
         Command::Lock { client, ref action } => return Some(format_lock(client.name(), action)),
+        Command::SendOnce { place, ref key, ref call } => {
+            let request = format_request(&Command::request(key.clone(), call.clone()))?;
+            return Some(format!("once-{place}-{request}"));
+        }
         _ => return format_request(command),
     };
     Some(numbers.iter().fold(verb.to_owned(), |text, number| format!("{text}-{number}")))
@@ -184,6 +188,10 @@ pub fn parse_command(text: &str) -> Option<Command> {
             client: LockClientId::from_name(client)?,
             action: parse_lock_action(action)?,
         },
+        ("once", [_, request @ ..]) => {
+            let (key, call) = parse_command(&request.join("-"))?.as_request()?;
+            Command::SendOnce { place: node?, key, call }
+        }
         ("retry", []) => Command::Retry,
         _ => return None,
     })

@@ -41,14 +41,11 @@ impl Requests {
         let history = sim.history();
         self.pending.retain(|index| {
             let operation = &history[*index];
-            // A client runs one operation at a time, so a new one means that it gave up.
-            let mut invoked = history.iter_from(self.history_len);
-            let next = invoked.find(|next| next.client == operation.client);
-            let Some(end) = operation.returned.or(next.map(|next| next.invoked)) else {
+            if sim.is_in_flight(*index) {
                 return true;
-            };
+            }
             if let Some(span) = self.spans.iter_mut().rfind(|span| span.operation == *index) {
-                span.until = Some((step, Instant(end)));
+                span.until = Some((step, sim.now()));
                 span.executed = operation.returned.map(|_| operation.result.is_some());
             }
             false
@@ -60,7 +57,7 @@ impl Requests {
                 from: Instant(history[index].invoked),
                 until: None,
                 executed: None,
-                text: text::operation(&history[index]),
+                text: text::operation(&history[index].key, &history[index].call),
             });
             self.pending.push(index);
         }

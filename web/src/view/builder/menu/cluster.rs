@@ -117,7 +117,7 @@ fn heal(scene: &Scene) -> Item {
         commands.push(Command::Message { id: message.id, action: MessageAction::Release });
     }
     // Otherwise a lost request would seem to hang in a healthy cluster, until the client times out.
-    if scene.requests.first().is_some_and(|request| request.lost) {
+    if scene.requests.iter().any(|request| request.lost) {
         commands.push(Command::Retry);
     }
     let has_effect = !commands.is_empty();

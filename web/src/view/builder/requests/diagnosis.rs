@@ -72,6 +72,20 @@ pub(super) fn diagnose(run: &Run, scene: &Scene, pending: &PendingOperation) -> 
     })
 }
 
+/// A status and a clause for the code of an attempt's error, or for a failure to connect.
+pub(super) fn explain_error(code: Option<&str>) -> (&'static str, &'static str) {
+    match code {
+        None => ("Node was down", "The client tried a node that was down"),
+        Some("not_leader") => ("No leader found", "The request did not reach a leader"),
+        Some("no_quorum") => ("No majority", "Too few nodes were able to reply or to store it"),
+        Some("disk_full") => ("Disk full", "The write was rejected because disks are full"),
+        Some("outcome_unknown") => {
+            ("Outcome unknown", "No leader confirmed the write, so it may or may not be committed")
+        }
+        Some(_) => ("Node was busy", "The node was not ready to serve the request"),
+    }
+}
+
 struct Context<'a> {
     run: &'a Run,
     scene: &'a Scene,
@@ -84,18 +98,14 @@ impl Context<'_> {
         self.pending.retry_at.0.saturating_sub(self.scene.now.0).div_ceil(1_000_000).max(1)
     }
 
+    /// What the client does if no response arrives, as a sentence.
+    fn on_timeout(&self) -> String {
+        let action = if self.pending.will_retry { "retries" } else { "gives up" };
+        format!("The client times out in {} s, and {action}.", self.retry_seconds())
+    }
+
     fn between_attempts(&self) -> Diagnosis {
-        let (status, cause) = match self.pending.error {
-            None => ("Node was down", "The client tried a node that was down"),
-            Some("not_leader") => ("No leader found", "The request did not reach a leader"),
-            Some("no_quorum") => ("No majority", "Too few nodes were able to reply or to store it"),
-            Some("disk_full") => ("Disk full", "The write was rejected because disks are full"),
-            Some("outcome_unknown") => (
-                "Outcome unknown",
-                "No leader confirmed the write, so it may or may not be committed",
-            ),
-            Some(_) => ("Node was busy", "The node was not ready to serve the request"),
-        };
+        let (status, cause) = explain_error(self.pending.error);
         let seconds = self.retry_seconds();
         Diagnosis::stalled(
             format!("{status}; retry in {seconds} s"),
@@ -148,7 +158,7 @@ impl Context<'_> {
             Some(Error::NotLeader { .. } | Error::OutcomeUnknown) if !knows_leader => {
                 Diagnosis::stalled(
                     format!("Node {contact} knows no leader"),
-                    format!("Node {contact} knows no leader, so the client will have to retry."),
+                    format!("Node {contact} knows no leader, so this attempt has failed."),
                 )
             }
             Some(error) => Diagnosis::stalled(
@@ -161,12 +171,10 @@ impl Context<'_> {
     fn lost(&self, from: Endpoint, to: Endpoint, contact: NodeId) -> Diagnosis {
         let (obstacle, seconds) = (self.obstacle(from, to), self.retry_seconds());
         let cause = obstacle.as_ref().map(|obstacle| format!(" {obstacle}.")).unwrap_or_default();
+        let action = if self.pending.will_retry { "retry" } else { "timeout" };
         Diagnosis {
-            status: obstacle.unwrap_or_else(|| format!("No reply; retry within {seconds} s")),
-            reason: format!(
-                "Lost: {}.{cause} The client times out in {seconds} s, and retries.",
-                route(from, to, contact)
-            ),
+            status: obstacle.unwrap_or_else(|| format!("No reply; {action} within {seconds} s")),
+            reason: format!("Lost: {}.{cause} {}", route(from, to, contact), self.on_timeout()),
             severity: Severity::Lost,
         }
     }
@@ -187,11 +195,8 @@ impl Context<'_> {
         let id = node.id;
         if !node.is_running() {
             let state = if node.role.is_up() { "paused" } else { "down" };
-            let reason = format!(
-                "Node {id} received the request, but is {state}. The client times out in {} s, \
-                 and retries.",
-                self.retry_seconds()
-            );
+            let reason =
+                format!("Node {id} received the request, but is {state}. {}", self.on_timeout());
             return Some(Diagnosis::stalled(format!("Node {id} is {state}"), reason));
         }
         let raft = query::node(self.run.sim(), id)?.replica()?.raft();
@@ -210,8 +215,8 @@ impl Context<'_> {
             let from_non_member = || {
                 let reason = format!(
                     "Leader {id} has removed node {contact}, and ignores the writes that it \
-                     forwards. The client times out in {} s, and retries.",
-                    self.retry_seconds()
+                     forwards. {}",
+                    self.on_timeout()
                 );
                 let is_removed = !raft.configuration().members.contains_key(&contact);
                 is_removed.then(|| Diagnosis::stalled(format!("Node {contact} is removed"), reason))
@@ -220,7 +225,7 @@ impl Context<'_> {
         } else if id != contact {
             let reason = format!(
                 "Node {contact} forwarded the write to node {id}, which is no longer the leader. \
-                 The client retries once node {contact} notices."
+                 The attempt fails once node {contact} notices."
             );
             Some(Diagnosis::stalled(format!("Node {id} is no longer the leader"), reason))
         } else {
