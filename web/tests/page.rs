@@ -234,7 +234,8 @@ fn hints_count_in_a_later_attempt() {
     press(&["3", "t"]);
     click("#play");
     play_until("#verdict.solved");
-    assert!(text("#verdict").starts_with("Solved with 1 of"), "{}", text("#verdict"));
+    let verdict = text("#verdict").replace('\u{a0}', " ");
+    assert!(verdict.starts_with("Solved with 1 of 2 hints"), "{verdict}");
 }
 
 #[wasm_bindgen_test]
