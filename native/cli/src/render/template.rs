@@ -6,7 +6,7 @@ use crate::output::escape;
 use crate::shared::{EXIT_OTHER, EXIT_USAGE};
 use crate::values::read_file;
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Enumerator, Object, Rest, Serde, ValueKind};
+use minijinja::value::{Enumerator, Object, Rest, Serde, ValueKind, ValueOrKwargs};
 use minijinja::{
     AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, context,
     escape_formatter, filters,
@@ -38,10 +38,14 @@ impl Template {
             ("join", Value::from_function(filters::join)),
             ("tojson", Value::from_function(filters::tojson)),
         ] {
-            environment.add_filter(name, move |state: &mut State, arguments: Rest<Value>| {
-                arguments.iter().try_for_each(check_whole)?;
-                filter.call(state, &arguments)
-            });
+            environment.add_filter(
+                name,
+                move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
+                    let arguments = Vec::from_iter(arguments.iter().map(|it| Value::clone(it)));
+                    arguments.iter().try_for_each(check_whole)?;
+                    filter.call(state, &arguments)
+                },
+            );
         }
         environment.set_formatter(|out, state, value| {
             check_parts(value).and_then(|()| escape_formatter(out, state, value))
