@@ -28,8 +28,8 @@ Runs until Ctrl-C and also follows members that are added later. Each line shows
 the start, the node, the event, and the relevant section of the Raft paper or thesis. Keys and
 values are never shown.
 With --json, \"at\" is the time since the start in microseconds. While no node reports, lines
-contain only \"at\". The web page can open this output as a trace of up to 16 MiB (a few minutes
-of a busy cluster); shorten longer files with tail.";
+contain only \"at\". The web page can open this output as a recording of up to 16 MiB (a few
+minutes of a busy cluster); shorten longer files with tail.";
 
 /// Timeout for connecting and completing the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,8 +38,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// second, so a silent node is paused or partitioned.
 const SILENT_SECONDS_MAX: u32 = 3;
 
-/// Maximum interval between JSON lines. The web page treats a gap of 500 ms in a trace as a pause
-/// of the recorder rather than an outage of the cluster.
+/// Maximum interval between JSON lines. The web page treats a gap of 500 ms in a recording as a
+/// pause of the recorder rather than an outage of the cluster.
 const LINE_INTERVAL_MAX: Duration = Duration::from_millis(350);
 
 /// Delay before reconnecting to a node.
