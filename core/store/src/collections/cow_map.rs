@@ -144,6 +144,11 @@ impl<K, V, S, A: KeyArray<K>> CowMap<K, V, S, A> {
         self.len == 0
     }
 
+    /// Whether one map is a clone of the other, and neither has changed since.
+    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.root, &other.root)
+    }
+
     /// The value for `key`.
     pub(crate) fn get(&self, key: &A::Query) -> Option<&V> {
         self.get_entry(key).map(|(_, value)| value)

@@ -9,24 +9,24 @@ mod access;
 mod cutoffs;
 pub mod migration;
 mod role;
+mod shortcuts;
+mod table;
 
 pub(crate) use cutoffs::Cutoffs;
 
 use crate::store::auth::role::{Role, canonical};
+use crate::store::auth::shortcuts::Shortcuts;
+use crate::store::auth::table::{ITEM_BYTES, Record, Table};
 use raft_kv_protocol::api::{
     Access, AuthChange, AuthInfo, AuthQuery, FIRST_KEY, KeyRange, Name, Permission, ROOT, Secret,
 };
 use raft_kv_protocol::error::AuthError;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 /// The most that all users, roles and permissions may take together, in bytes. They form one part
-/// of a snapshot, and each change copies them.
+/// of a snapshot.
 pub const AUTH_BYTES_MAX: usize = 4 << 20;
-
-/// What each user, role, grant and permission counts for, apart from its names and keys.
-const ITEM_BYTES: usize = 64;
 
 /// A user's replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -39,6 +39,13 @@ pub struct User {
     roles: BTreeSet<Name>,
 }
 
+impl Record for User {
+    fn size(&self) -> usize {
+        let grants: usize = self.roles.iter().map(|role| ITEM_BYTES + role.len()).sum();
+        grants + self.password_hash.as_ref().map_or(0, |hash| hash.expose().len())
+    }
+}
+
 /// All users and roles. Cloning takes constant time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Auth {
@@ -48,11 +55,13 @@ pub struct Auth {
     changes: u64,
     /// The cost of the bcrypt hashes, if the cluster came from etcd.
     pub(super) bcrypt_cost: Option<u32>,
-    users: Arc<BTreeMap<Name, User>>,
-    roles: Arc<BTreeMap<Name, Arc<Role>>>,
+    users: Table<User>,
+    roles: Table<Role>,
     /// A snapshot has these in a part of their own.
     #[serde(skip)]
     pub(super) cutoffs: Cutoffs,
+    #[serde(skip)]
+    shortcuts: Shortcuts,
 }
 
 impl Auth {
@@ -104,7 +113,8 @@ impl Auth {
 
     /// Applies a change whose caller has been checked. An error leaves the state unchanged.
     pub(super) fn apply(&mut self, change: &AuthChange) -> Result<(), AuthError> {
-        let mut next = Self { changes: self.changes.saturating_add(1), ..self.clone() };
+        let (changes, shortcuts) = (self.changes.saturating_add(1), self.shortcuts_after(change));
+        let mut next = Self { changes, shortcuts, ..self.clone() };
         match change {
             AuthChange::Enable { token_key } => return self.enable(token_key),
             AuthChange::SupplyTokenKey { .. } if !self.lacks_key() => return Ok(()),
@@ -128,6 +138,7 @@ impl Auth {
             return Err(AuthError::RootRoleMissing);
         }
         self.token_key.get_or_insert_with(|| token_key.clone());
+        self.shortcuts = Shortcuts::default();
         Ok(())
     }
 
@@ -141,83 +152,77 @@ impl Auth {
             AuthChange::SupplyTokenKey { token_key } => self.token_key = Some(token_key.clone()),
             AuthChange::Disable => {
                 self.token_key = None;
-                for user in Arc::make_mut(&mut self.users).values_mut() {
-                    user.password_revision = password_revision;
+                for (name, user) in self.users.clone().iter() {
+                    self.users.set(name, User { password_revision, ..user.clone() });
                 }
             }
             AuthChange::AddUser { user, password_hash } => {
                 ensure(!user.is_empty(), AuthError::EmptyUserName)?;
-                let password_hash = password_hash.clone();
-                let roles = BTreeSet::new();
-                let added = User { password_hash, password_revision, roles };
-                let replaced = Arc::make_mut(&mut self.users).insert(user.clone(), added);
-                ensure(replaced.is_none(), AuthError::UserExists)?;
+                ensure(!self.users.contains(user), AuthError::UserExists)?;
+                let (password_hash, roles) = (password_hash.clone(), BTreeSet::new());
+                self.users.set(user, User { password_hash, password_revision, roles });
             }
             AuthChange::DeleteUser { user } => {
                 ensure(!is_protected(user), AuthError::RootProtected)?;
-                Arc::make_mut(&mut self.users).remove(user).ok_or(AuthError::UserNotFound)?;
+                ensure(self.users.remove(user), AuthError::UserNotFound)?;
             }
-            AuthChange::SetPassword { user, password_hash } => {
-                let user = self.user_mut(user)?;
+            AuthChange::SetPassword { user, password_hash } => self.edit_user(user, |user| {
                 user.password_hash.clone_from(password_hash);
                 user.password_revision = password_revision;
-            }
+            })?,
             AuthChange::GrantRole { user, role } => {
-                let exists = &**role == ROOT || self.roles.contains_key(role);
-                self.user_mut(user)?.roles.insert(role.clone());
-                ensure(exists, AuthError::RoleNotFound)?;
+                self.edit_user(user, |user| user.roles.insert(role.clone()))?;
+                ensure(&**role == ROOT || self.roles.contains(role), AuthError::RoleNotFound)?;
             }
             AuthChange::RevokeRole { user, role } => {
                 ensure(!(is_protected(user) && is_protected(role)), AuthError::RootProtected)?;
-                ensure(self.user_mut(user)?.roles.remove(role), AuthError::RoleNotGranted)?;
+                let was_granted = self.edit_user(user, |user| user.roles.remove(role))?;
+                ensure(was_granted, AuthError::RoleNotGranted)?;
             }
             AuthChange::AddRole { role } => {
                 ensure(!role.is_empty(), AuthError::EmptyRoleName)?;
-                let replaced = Arc::make_mut(&mut self.roles).insert(role.clone(), Arc::default());
-                ensure(replaced.is_none(), AuthError::RoleExists)?;
+                ensure(!self.roles.contains(role), AuthError::RoleExists)?;
+                self.roles.set(role, Role::default());
             }
             AuthChange::DeleteRole { role } => {
                 ensure(!is_protected(role), AuthError::RootProtected)?;
-                Arc::make_mut(&mut self.roles).remove(role).ok_or(AuthError::RoleNotFound)?;
-                for user in Arc::make_mut(&mut self.users).values_mut() {
-                    user.roles.remove(role);
+                ensure(self.roles.remove(role), AuthError::RoleNotFound)?;
+                let users = self.users.clone();
+                for (name, _) in users.iter().filter(|(_, user)| user.roles.contains(role)) {
+                    self.edit_user(name, |user| user.roles.remove(role))?;
                 }
             }
             AuthChange::GrantPermission { role, permission: Permission { access, keys } } => {
                 let keys = canonical(keys);
                 ensure(!keys.is_empty() && !keys.start().is_empty(), AuthError::InvalidRange)?;
-                let role = self.role_mut(role)?;
-                *role = Arc::new(role.with(Permission { access: *access, keys }));
+                self.roles.set(role, self.role(role)?.with(Permission { access: *access, keys }));
             }
             AuthChange::RevokePermission { role, keys } => {
-                let role = self.role_mut(role)?;
-                let rest = role.without(&canonical(keys));
-                *role = Arc::new(rest.ok_or(AuthError::PermissionNotGranted)?);
+                let rest = self.role(role)?.without(&canonical(keys));
+                self.roles.set(role, rest.ok_or(AuthError::PermissionNotGranted)?);
             }
         }
         Ok(())
     }
 
-    fn user_mut(&mut self, name: &str) -> Result<&mut User, AuthError> {
-        Arc::make_mut(&mut self.users).get_mut(name).ok_or(AuthError::UserNotFound)
+    fn edit_user<T>(
+        &mut self,
+        name: &Name,
+        edit: impl FnOnce(&mut User) -> T,
+    ) -> Result<T, AuthError> {
+        let mut user = self.user(name).ok_or(AuthError::UserNotFound)?.clone();
+        let result = edit(&mut user);
+        self.users.set(name, user);
+        Ok(result)
     }
 
-    fn role_mut(&mut self, name: &str) -> Result<&mut Arc<Role>, AuthError> {
-        Arc::make_mut(&mut self.roles).get_mut(name).ok_or(AuthError::RoleNotFound)
+    fn role(&self, name: &str) -> Result<&Role, AuthError> {
+        self.roles.get(name).ok_or(AuthError::RoleNotFound)
     }
 
     /// What counts against [`AUTH_BYTES_MAX`].
     pub(super) fn size(&self) -> usize {
-        let users = self.users.iter().map(|(name, user)| {
-            let grants: usize = user.roles.iter().map(|role| ITEM_BYTES + role.len()).sum();
-            name.len() + grants + user.password_hash.as_ref().map_or(0, |hash| hash.expose().len())
-        });
-        let roles = self.roles.iter().map(|(name, role)| {
-            let permissions =
-                role.permissions().iter().map(|permission| ITEM_BYTES + permission.keys.size());
-            name.len() + permissions.sum::<usize>()
-        });
-        users.chain(roles).map(|bytes| ITEM_BYTES + bytes).sum()
+        self.users.size() + self.roles.size()
     }
 
     /// Answers a query whose caller has been checked.
@@ -228,16 +233,13 @@ impl Auth {
                 revision: self.revision(),
                 bcrypt_cost: self.bcrypt_cost,
             },
-            AuthQuery::Users => AuthInfo::Names(self.users.keys().cloned().collect()),
+            AuthQuery::Users => AuthInfo::Names(self.users.names()),
             AuthQuery::User(name) => {
                 let user = self.user(name).ok_or(AuthError::UserNotFound)?;
                 AuthInfo::Names(user.roles.iter().cloned().collect())
             }
-            AuthQuery::Roles => AuthInfo::Names(self.roles.keys().cloned().collect()),
-            AuthQuery::Role(name) => {
-                let role = self.roles.get(name).ok_or(AuthError::RoleNotFound)?;
-                AuthInfo::Permissions(role.permissions().to_vec())
-            }
+            AuthQuery::Roles => AuthInfo::Names(self.roles.names()),
+            AuthQuery::Role(name) => AuthInfo::Permissions(self.role(name)?.permissions().to_vec()),
             AuthQuery::OwnPermissions => {
                 let keys = KeyRange::From(FIRST_KEY.to_vec().into());
                 AuthInfo::Permissions(vec![Permission { access: Access::ReadWrite, keys }])

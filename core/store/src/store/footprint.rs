@@ -165,7 +165,6 @@ impl Footprint<'_> {
     }
 
     /// An upper bound on the heap of the whole store, without its clones and the allocator's holes.
-    /// It takes time in proportion to the number of users, roles and permissions.
     pub fn heap_bytes(self) -> u64 {
         self.data_heap_bytes() + self.store.auth.size() as u64 * AUTH_FACTOR
     }

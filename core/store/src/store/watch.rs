@@ -267,8 +267,8 @@ impl Watchers {
 
     /// Ends the watches that a change to users or roles has left without permission.
     fn end_denied(&mut self, store: &Store, out: &mut Responses) {
-        let generation = store.auth().generation();
-        if std::mem::replace(&mut self.auth_generation, generation) == generation {
+        let checked = std::mem::replace(&mut self.auth_generation, store.auth().generation());
+        if store.auth().permits_all_of(checked) {
             return;
         }
         let mut denied = Vec::new();

@@ -11,6 +11,7 @@ use raft_kv_protocol::api::{
 use raft_kv_protocol::error::AuthError;
 use raft_kv_protocol::id::LeaseId;
 use raft_kv_protocol::time::UnixTime;
+use std::sync::Arc;
 
 type Verdict = Result<(), AuthError>;
 
@@ -28,6 +29,8 @@ fn permit_if(is_permitted: bool) -> Verdict {
 struct Restricted<'a> {
     auth: &'a Auth,
     user: &'a User,
+    /// The union of its roles, if it has many.
+    union: Option<Arc<Role>>,
 }
 
 impl Auth {
@@ -70,7 +73,7 @@ impl Auth {
     /// The permissions of all roles of `caller`, unless that may do everything or nothing.
     pub(crate) fn permissions_of(&self, caller: &Caller) -> Option<Vec<Permission>> {
         let user = self.restrictions(caller).ok()??;
-        Some(user.roles().flat_map(Role::permissions).cloned().collect())
+        Some(self.roles_of(user.user).flat_map(Role::permissions).cloned().collect())
     }
 
     /// The user to whom a certificate belongs.
@@ -97,19 +100,22 @@ impl Auth {
             Caller::User { name, password_revision: None } => self.holder(name, UnixTime(0))?,
             Caller::Certificate { name, issued_at } => self.holder(name, *issued_at)?,
         };
-        Ok((!user.roles.contains(ROOT)).then_some(Restricted { auth: self, user }))
+        Ok((!user.roles.contains(ROOT)).then(|| {
+            let union = caller.name().and_then(|name| self.union_of_roles(name, user));
+            Restricted { auth: self, user, union }
+        }))
     }
 }
 
 impl Restricted<'_> {
-    fn roles(&self) -> impl Iterator<Item = &Role> {
-        self.user.roles.iter().filter_map(|name| self.auth.roles.get(name).map(|role| &**role))
-    }
-
     /// How far one of the user's roles extends `right` from `key` on.
     fn reach(&self, right: Right, key: &[u8]) -> Result<&End, AuthError> {
-        let ends = self.roles().filter_map(|role| right(role).end_from(key));
-        ends.max().ok_or(AuthError::PermissionDenied)
+        let end_in = |role| right(role).end_from(key);
+        let end = match &self.union {
+            Some(union) => end_in(union),
+            None => self.auth.roles_of(self.user).filter_map(end_in).max(),
+        };
+        end.ok_or(AuthError::PermissionDenied)
     }
 
     fn key(&self, right: Right, key: &[u8]) -> Verdict {

@@ -37,8 +37,7 @@ impl Auth {
                 let by_name = Arc::make_mut(by_name);
                 by_name.insert(user.clone(), now);
                 if by_name.len() > self.users.len() + DELETED_MAX {
-                    let deleted =
-                        by_name.iter().filter(|(name, _)| !self.users.contains_key(*name));
+                    let deleted = by_name.iter().filter(|(name, _)| !self.users.contains(name));
                     let oldest = deleted.min_by_key(|(_, time)| **time).map(|it| it.0.clone());
                     *forgotten = (*forgotten).max(oldest.and_then(|name| by_name.remove(&name)));
                 }

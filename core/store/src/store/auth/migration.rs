@@ -4,7 +4,6 @@ use crate::store::auth::{AUTH_BYTES_MAX, Auth, User};
 use raft_kv_protocol::api::{Name, Permission, Secret};
 use raft_kv_protocol::error::AuthError;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// The highest imported auth revision. [`Auth::generation`] needs room to grow.
 const REVISION_MAX: u64 = u64::MAX / 4;
@@ -64,10 +63,8 @@ impl Auth {
         let users = users.into_iter().map(|(name, UserRecord { password_hash, roles })| {
             (name, User { password_hash, password_revision: revision, roles })
         });
-        let roles =
-            roles.into_iter().map(|(name, permissions)| (name, Arc::new(permissions.into())));
-        let users = Arc::new(users.collect());
-        let roles = Arc::new(roles.collect());
+        let roles = roles.into_iter().map(|(name, permissions)| (name, permissions.into()));
+        let (users, roles) = (users.collect(), roles.collect());
         let mut auth = Self { changes: revision - 1, users, roles, bcrypt_cost, ..Self::default() };
         token_key.map_or(Ok(()), |key| auth.enable(&key))?;
         if auth.size() > AUTH_BYTES_MAX { Err(AuthError::Full) } else { Ok(auth) }

@@ -1,5 +1,6 @@
 //! A role: a list of permissions on key ranges.
 
+use crate::store::auth::table::{ITEM_BYTES, Record};
 use raft_kv_protocol::api::{Access, End, FIRST_KEY, KeyRange, Permission};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::order::Order as _;
@@ -74,9 +75,21 @@ impl From<Role> for Vec<Permission> {
     }
 }
 
+impl Record for Role {
+    fn size(&self) -> usize {
+        self.permissions.iter().map(|permission| ITEM_BYTES + permission.keys.size()).sum()
+    }
+}
+
 impl Role {
     pub(super) fn permissions(&self) -> &[Permission] {
         &self.permissions
+    }
+
+    /// Whether one of its permissions is for exactly these keys.
+    pub(super) fn names(&self, keys: &KeyRange) -> bool {
+        let keys = canonical(keys);
+        self.permissions.iter().any(|granted| granted.keys == keys)
     }
 
     /// This role with `permission` added, in place of any other for the same range.

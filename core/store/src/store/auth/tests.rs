@@ -81,6 +81,35 @@ fn range_needs_permissions_without_a_gap() {
 }
 
 #[test]
+fn union_of_many_roles_follows_each_change_and_spares_an_earlier_clone() {
+    let ranges = ["ab", "bc", "cd", "de", "ef", "xy"].map(|it| between(&it[..1], &it[1..]));
+    let mut store = store_with(&ranges.map(|keys| (Access::Read, keys)));
+    let may_read = |store: &Store, keys| store.auth().require_read(&user("ann"), &keys).is_ok();
+    assert!(may_read(&store, between("a", "f")) && !may_read(&store, between("a", "y")));
+    let before = store.clone();
+    change(&mut store, AuthChange::RevokePermission { role: "2".into(), keys: between("c", "d") });
+    assert!(!may_read(&store, between("a", "f")) && may_read(&before, between("a", "f")));
+    assert_eq!(apply(&mut store, &user("ann"), None, set("a", Condition::Any)), Err(DENIED));
+}
+
+#[test]
+fn only_a_change_that_can_take_a_permission_away_calls_for_a_check_of_the_watches() {
+    let mut store = store_with(&[(Access::Read, between("a", "b"))]);
+    let grant = |access, keys| AuthChange::GrantPermission {
+        role: "0".into(),
+        permission: Permission { access, keys },
+    };
+    let checked = store.auth().generation();
+    assert!(!store.auth().permits_all_of(checked - 1));
+    change(&mut store, grant(Access::Write, between("c", "d")));
+    change(&mut store, AuthChange::AddRole { role: "other".into() });
+    assert!(store.auth().permits_all_of(checked));
+    change(&mut store, grant(Access::Write, KeyRange::Prefix("a".into())));
+    change(&mut store, AuthChange::AddRole { role: "another".into() });
+    assert!(!store.auth().permits_all_of(checked));
+}
+
+#[test]
 fn write_that_reveals_a_key_needs_read_access() {
     let mut store = store_with(&[(Access::Write, between("a", "b"))]);
     let ann = user("ann");
