@@ -45,6 +45,7 @@ mod pending;
 mod profile;
 mod queries;
 mod quota;
+mod remainders;
 mod renewals;
 mod speed_check;
 mod state;

@@ -6,3 +6,10 @@ pub fn crc32(before: u32, bytes: &[u8]) -> u32 {
     hasher.update(bytes);
     hasher.finalize()
 }
+
+/// Extends the checksum `before` over `length` bytes whose own checksum is `after`.
+pub(crate) fn concatenate(before: u32, after: u32, length: u64) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(before);
+    hasher.combine(&crc32fast::Hasher::new_with_initial_len(after, length));
+    hasher.finalize()
+}

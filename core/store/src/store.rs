@@ -44,6 +44,7 @@ mod erasure;
 mod failure;
 pub mod footprint;
 mod framing;
+mod hash;
 mod history;
 pub mod journal;
 mod jump;

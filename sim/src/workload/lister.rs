@@ -19,6 +19,8 @@ pub(crate) struct Listing {
     pages: Pages,
     items: Vec<Item>,
     reads: usize,
+    /// Whether each page counts the rest of the range, as those of etcd's clients do.
+    counts_each_page: bool,
 }
 
 impl Listing {
@@ -36,16 +38,24 @@ impl Listing {
             (scale * random.pick(&[1, 2, 3]), scale * random.pick(&[30, 1_000]));
         let limits = Limits { list_keys_max, list_bytes_max, ..Limits::default() };
         let pages = Pages::new(range.clone(), &limits).expect("the range is in key order");
-        Self { range, pages, items: Vec::new(), reads: 0 }
+        let is_filtered = [range.mod_revision, range.create_revision] != <[_; 2]>::default();
+        let counts_each_page = !range.skip_count && !is_filtered && list_keys_max != 3 * scale;
+        Self { range, pages, items: Vec::new(), reads: 0, counts_each_page }
     }
 
     pub(crate) fn request(&self) -> Request {
-        Read::Range(self.pages.next_read().expect("the listing has not ended")).into()
+        let range = self.pages.next_read().expect("the listing has not ended");
+        Read::Range(Range { skip_count: range.skip_count && !self.counts_each_page, ..range })
+            .into()
     }
 
     /// Handles the result of that request. Returns the report once the listing has ended.
     pub(crate) fn on_page(&mut self, page: RangeResult) -> Option<Report> {
+        let count = self.items.len() as u64 + page.count;
         let mut page = self.pages.on_page(page);
+        if self.counts_each_page {
+            page.count = count;
+        }
         self.items.append(&mut page.items);
         self.reads += 1;
         // Pages that repeat a key might never end.

@@ -8,9 +8,10 @@
 use crate::replica::admission::OVERLOADED;
 use crate::replica::jobs::{Built, Job, JobSource, Query, Reserved, Work};
 use crate::replica::log_reads::PageEnds;
+use crate::replica::remainders::Remainders;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
-use raft_kv_protocol::api::Read;
+use raft_kv_protocol::api::{Read, Shape};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Revision, Ticket};
 use raft_kv_protocol::request::{Reply, Response};
@@ -18,7 +19,8 @@ use raft_kv_store::fair::{Demand, FairQueue, Flow, Holder, Slots};
 use raft_kv_store::{Accounts, ReadError, WorkBudget};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A job takes no further small query once they have this many comparisons and operations.
+/// A job takes no further small query once they have this many comparisons and operations. A range
+/// is small if it returns no more items.
 const LOAD_ELEMENTS_MAX: usize = 64;
 
 /// The queries that could not be answered at once. One that is in no queue waits for memory.
@@ -41,6 +43,7 @@ pub(super) struct Queries {
     pins: BTreeSet<(Revision, Ticket)>,
     /// The work that the driver has not been told about.
     work: Vec<(Flow, usize)>,
+    remainders: Remainders,
 }
 
 /// What queries read.
@@ -58,6 +61,8 @@ struct Deferred {
     /// The compacted revision when the query was deferred.
     compact_revision: Revision,
     reserved: Reserved,
+    /// The count of a range, if the previous page has told it. The query then skips counting.
+    known_count: Option<u64>,
 }
 
 impl Queries {
@@ -111,10 +116,10 @@ impl Queries {
         };
         let shape = query.shape();
         // The memory of a reservation is of no use to a job that others share.
-        if shape.scans + shape.ranges > 0 || reserved.items > 0 {
+        if shape.scans > 0 || reserved.items > 0 {
             self.await_job(ticket);
         } else {
-            self.awaiting_load.push(ticket, *flow, shape.elements, *flow);
+            self.awaiting_load.push(ticket, *flow, load_cost(shape), *flow);
         }
     }
 
@@ -140,11 +145,17 @@ impl Queries {
         work: &mut Work,
         ticket: Ticket,
         flow: Flow,
-        query: Query,
+        mut query: Query,
     ) -> Option<Response> {
         let state = source.state;
         let compact_revision = state.store.compact_revision();
-        let deferred = Deferred { query, flow, compact_revision, reserved: Reserved::default() };
+        let mut known_count = None;
+        if let Query::Read(_, Read::Range(range)) = &mut query {
+            known_count = self.remainders.take(range);
+            range.skip_count |= known_count.is_some();
+        }
+        let reserved = Reserved::default();
+        let deferred = Deferred { query, flow, compact_revision, reserved, known_count };
         let result = match &deferred.query {
             Query::Read(_, read) if !read.is_point_read() => {
                 self.insert(ticket, deferred);
@@ -200,7 +211,10 @@ impl Queries {
             Query::Read(caller, Read::Log { after }) => {
                 page_ends.read(state, caller, *after, state_checks.confirmed(), budget)
             }
-            query => query.run(&state.store, state.idle(), limits, budget),
+            query => match query.run(&state.store, state.idle(), limits, budget) {
+                Err(ReadError::Cold) if is_large(query, budget) => Err(ReadError::OverBudget),
+                result => result,
+            },
         });
         self.add_work(deferred.flow, work.0 - before);
         result
@@ -305,7 +319,7 @@ impl Queries {
         {
             self.awaiting_load.serve(ticket);
             let query = self.by_ticket[&ticket].query.clone();
-            elements += query.shape().elements.max(1);
+            elements += load_cost(query.shape());
             queries.push((ticket, query));
         }
         Some(queries)
@@ -329,12 +343,20 @@ impl Queries {
         {
             return None;
         }
-        if reply.is_some() {
-            self.remove(ticket);
-        } else {
+        let known_count = deferred.known_count;
+        let Some(mut reply) = reply else {
             self.await_job(ticket);
+            return None;
+        };
+        if let (Some(Query::Read(_, Read::Range(mut range))), Reply::Range(page)) =
+            (self.remove(ticket), &mut reply)
+        {
+            if let Some(count) = known_count {
+                (page.count, range.skip_count) = (count, false);
+            }
+            self.remainders.remember(&range, page);
         }
-        reply
+        Some(reply)
     }
 
     /// Drops all queries, and returns each with whether it is the result of a write.
@@ -355,4 +377,17 @@ impl Queries {
         let take = |ticket| Some((ticket, self.remove(ticket)?.is_of_write()));
         tickets.into_iter().filter_map(take).collect()
     }
+}
+
+/// Whether a `query` that has met a cold value within `budget` may need many of them. A range
+/// measures all its items before it reads any, unless it sorts them by their values.
+fn is_large(query: &Query, budget: &WorkBudget) -> bool {
+    let is_measured = matches!(query, Query::Read(_, Read::Range(_) | Read::Txn(_)))
+        && (1..=LOAD_ELEMENTS_MAX).contains(&budget.items());
+    query.shape().ranges > 0 && !is_measured
+}
+
+/// How many gets a small query counts for in a job that loads cold values.
+fn load_cost(shape: Shape) -> usize {
+    shape.elements.max(1) + shape.ranges * LOAD_ELEMENTS_MAX / 4
 }

@@ -2,7 +2,7 @@
 
 use crate::store::failure::Failure;
 use crate::store::version::Version;
-use crate::values::{CorruptFile, Value, ValueId, ValueReader, Values};
+use crate::values::{CorruptFile, Handle, Value, ValueId, ValueReader, Values};
 use raft_kv_protocol::api::Item;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::error::Error;
@@ -298,34 +298,53 @@ impl WorkBudget {
 
     /// The item of `version` for the result, which [`WorkBudget::keeps`] must have measured. Fails
     /// as compacted if its value is erased.
-    #[inline]
     pub(super) fn item(
         &mut self,
         values: &Values,
         version: Version<'_>,
     ) -> Result<Item, ReadError> {
+        let (mut item, cold) = self.item_in_memory(values, version)?;
+        if let Some(handle) = cold {
+            item.value = Some(self.load(values, handle)?);
+        }
+        Ok(item)
+    }
+
+    /// Like [`WorkBudget::item`], but leaves a cold value out. If the result has room for that, it
+    /// returns the handle to [load](WorkBudget::load).
+    #[inline]
+    pub(super) fn item_in_memory(
+        &mut self,
+        values: &Values,
+        version: Version<'_>,
+    ) -> Result<(Item, Option<Handle>), ReadError> {
         let value = match &version.value {
-            None => return Ok(version.item_with(None)),
+            None => return Ok((version.item_with(None), None)),
             &Some(Value::Erased { at: compact_revision, .. }) => {
                 return Err(Failure::Compacted { compact_revision }.into());
             }
             Some(value) => value,
         };
         let handle = match values.peek(value) {
-            Ok(bytes) => return Ok(version.item_with(Some(bytes.clone()))),
+            Ok(bytes) => return Ok((version.item_with(Some(bytes.clone())), None)),
             Err(handle) => handle,
         };
         if let Some(bytes) = self.loaded(handle.id) {
-            return Ok(version.item_with(Some(bytes.clone())));
+            return Ok((version.item_with(Some(bytes.clone())), None));
         }
         self.is_short |= handle.len() > self.load_bytes_left;
         if self.is_short {
-            return Ok(version.item_with(None));
+            return Ok((version.item_with(None), None));
         }
         self.load_bytes_left -= handle.len();
-        let bytes = self.read(values, value)?;
+        Ok((version.item_with(None), Some(handle)))
+    }
+
+    /// Reads a cold value for the result, and keeps it.
+    pub(super) fn load(&mut self, values: &Values, handle: Handle) -> Result<Bytes, ReadError> {
+        let bytes = self.read(values, &Value::Stored(handle))?;
         self.cold().loaded.insert(handle.id, bytes.clone());
-        Ok(version.item_with(Some(bytes)))
+        Ok(bytes)
     }
 
     /// Takes the cold values that have been read and kept.

@@ -2,12 +2,15 @@
 
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::version::Version;
-use crate::values::Values;
+use crate::values::{Handle, Values};
 use raft_kv_protocol::api::{Item, Range};
+use raft_kv_protocol::order::Order as _;
 
 /// Collects items up to a limit on their number, and one on their bytes that spares the first item.
 pub(super) struct Page {
-    pub(super) items: Vec<Item>,
+    items: Vec<Item>,
+    /// The cold values that the items still lack, each with the place of its item.
+    cold: Vec<(Handle, usize)>,
     /// Whether an item did not fit.
     pub(super) is_cut: bool,
     count: u64,
@@ -18,7 +21,8 @@ pub(super) struct Page {
 
 impl Page {
     pub(super) fn new(items_max: u64, bytes_max: u64) -> Self {
-        Self { items: Vec::new(), is_cut: false, count: 0, items_max, bytes: 0, bytes_max }
+        let (items, cold) = (Vec::new(), Vec::new());
+        Self { items, cold, is_cut: false, count: 0, items_max, bytes: 0, bytes_max }
     }
 
     /// An empty page with the limits of `range`.
@@ -52,8 +56,14 @@ impl Page {
         if !budget.keeps(Item::FIELD_BYTES + bytes + Item::key_copy_bytes(&version.key)) {
             return Ok(true);
         }
-        let item =
-            if keys_only { version.item_with(None) } else { budget.item(values, version)? };
+        let (item, cold) = if keys_only {
+            (version.item_with(None), None)
+        } else {
+            budget.item_in_memory(values, version)?
+        };
+        if let Some(handle) = cold {
+            self.cold.push((handle, self.items.len()));
+        }
         // Most reads have one item, for which `Vec::push` would allocate four.
         if self.items.is_empty() {
             self.items = vec![item];
@@ -61,5 +71,26 @@ impl Page {
             self.items.push(item);
         }
         Ok(true)
+    }
+
+    /// The number of items so far.
+    pub(super) fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    /// Returns the items. It reads their cold values in the order of the files, so that neighbours
+    /// share a block and the system can read ahead. A result that is only measured reads none.
+    pub(super) fn into_items(
+        mut self,
+        values: &Values,
+        budget: &mut WorkBudget,
+    ) -> Result<Vec<Item>, ReadError> {
+        if !self.cold.is_empty() && budget.shortfall().is_none() {
+            self.cold.order();
+            for (handle, place) in self.cold {
+                self.items[place].value = Some(budget.load(values, handle)?);
+            }
+        }
+        Ok(self.items)
     }
 }

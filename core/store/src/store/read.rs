@@ -1,16 +1,14 @@
 //! Evaluates reads against the store.
 
-use crate::checksum::crc32;
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::journal::Reader;
 use crate::store::page::Page;
-use crate::store::version::{Position, Version, VersionData};
+use crate::store::version::{Position, Version};
 use crate::values::{CorruptFile, ValueReader};
 use raft_kv_protocol::api::{
-    Item, KeyHistory, LeaseBatch, LeaseInfo, LeaseList, Range, RangeResult, Renewed, StoreHash,
+    Item, KeyHistory, LeaseBatch, LeaseInfo, LeaseList, Range, RangeResult, Renewed,
 };
-use raft_kv_protocol::binary;
 use raft_kv_protocol::config::Limits;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{LeaseId, Revision};
@@ -115,7 +113,7 @@ impl Store {
         let mut stamps = Vec::new();
         let mut add = |version: Version<'_>, budget: &mut WorkBudget| {
             let fits = page.push(&self.values, version, version.erased_at().is_some(), budget);
-            stamps.resize(page.items.len(), version.stamp.clone());
+            stamps.resize(page.len(), version.stamp.clone());
             fits
         };
         let mut next = self.mvcc.newest(key);
@@ -139,10 +137,11 @@ impl Store {
             next = self.mvcc.previous(version).filter(|_| !is_oldest);
         }
         let pause = if has_room { undo.versions(key, (end, has_item), budget, add)? } else { None };
-        let next = page.items.last().filter(|_| page.is_cut).map(|last| last.mod_revision);
-        let next = next.or(pause);
+        let is_cut = page.is_cut;
+        let items = page.into_items(&self.values, budget)?;
+        let next = items.last().filter(|_| is_cut).map(|last| last.mod_revision).or(pause);
         let compact_revision = self.compact_revision();
-        Ok(KeyHistory { items: page.items, stamps, next, compact_revision, oldest })
+        Ok(KeyHistory { items, stamps, next, compact_revision, oldest })
     }
 
     /// The result of a batch that this store has applied. A session has no room for it, so it is
@@ -171,53 +170,6 @@ impl Store {
             ttl: lease.ttl,
             remaining: self.leases.remaining(lease, idle),
             keys,
-        })
-    }
-
-    /// Hashes the keys as of the [intact revision](Store::intact_revision), then the changes up to
-    /// `revision`.
-    pub(crate) fn checksum(
-        &self,
-        revision: Revision,
-        budget: &mut WorkBudget,
-    ) -> Result<StoreHash, ReadError> {
-        self.mvcc.check_readable(revision)?;
-        budget.spend(self.mvcc.history().len())?;
-        let compact_revision = self.intact_revision();
-        if revision < compact_revision {
-            return Err(Error::Compacted { compact_revision }.into());
-        }
-        let mut hash = 0;
-        let mut buffer = Vec::new();
-        let mut add = |version: Version<'_>, budget: &mut WorkBudget| {
-            let value = version.value.as_ref().map(|value| budget.read(&self.values, value));
-            let key = version.key;
-            let VersionData { position, create_revision, version, lease, .. } = version.data;
-            let fields = (key, value.transpose()?, position, create_revision, version, lease);
-            buffer.clear();
-            binary::append(&fields, &mut buffer);
-            hash = crc32(hash, &buffer);
-            Ok::<(), ReadError>(())
-        };
-        // Values can be large, so the work is proportional to their size.
-        budget.spend(self.footprint().data_bytes() >> 8)?;
-        let first = Position::after(compact_revision);
-        for newest in self.mvcc.all_newest() {
-            if let Some(version) =
-                self.mvcc.version_at(newest, first, budget)?.filter(|version| version.is_live())
-            {
-                add(version, budget)?;
-            }
-        }
-        let changes = self.mvcc.history().iter_from(first);
-        for change in changes.take_while(|change| change.position().revision <= revision) {
-            add(change.new, budget)?;
-        }
-        Ok(StoreHash {
-            revision: self.revision(),
-            hashed_revision: revision,
-            compact_revision,
-            hash,
         })
     }
 }

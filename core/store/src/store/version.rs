@@ -292,16 +292,30 @@ pub(crate) struct Subtree {
     pub(super) live: usize,
     /// No key has a later version.
     pub(super) newest: Position,
+    /// No key that exists was created before this revision.
+    pub(super) oldest: Oldest,
+}
+
+/// A lower bound on some revisions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Oldest(pub(super) Revision);
+
+impl Default for Oldest {
+    fn default() -> Self {
+        Self(Revision(u64::MAX))
+    }
 }
 
 impl Summary<SharedVersion> for Subtree {
     fn of(version: &SharedVersion) -> Self {
-        Self { entries: 1, live: usize::from(version.is_live()), newest: version.position }
+        let is_live = version.is_live();
+        let oldest = if is_live { Oldest(version.create_revision) } else { Oldest::default() };
+        Self { entries: 1, live: usize::from(is_live), newest: version.position, oldest }
     }
 
     fn plus(self, other: Self) -> Self {
-        let newest = self.newest.max(other.newest);
-        Self { entries: self.entries + other.entries, live: self.live + other.live, newest }
+        let (newest, oldest) = (self.newest.max(other.newest), self.oldest.min(other.oldest));
+        Self { entries: self.entries + other.entries, live: self.live + other.live, newest, oldest }
     }
 
     fn minus(self, part: Self) -> Self {

@@ -79,6 +79,67 @@ fn sort_reads_each_value_once() {
 }
 
 #[test]
+fn only_a_small_range_returns_its_values_to_the_cache() {
+    let mut cluster = cluster_with((0..100).map(|number| large(&number.to_string())));
+    cluster.nodes[0].0.state.config.limits.values.cache_bytes = 1 << 20;
+    for (prefix, is_cached) in [("k", false), ("k5", true)] {
+        let [first, second] = [(); 2].map(|()| {
+            cluster.call(0, Read::Range(Range::new(KeyRange::Prefix(prefix.into())))).unwrap();
+            cluster.take_read_bytes()
+        });
+        assert!(first > 0);
+        assert_eq!(second, if is_cached { 0 } else { first });
+    }
+}
+
+#[test]
+fn range_reads_each_block_once_in_whatever_order_its_keys_were_written() {
+    let read_bytes = [1, 37].map(|step| {
+        let mut cluster = cluster_with(std::iter::empty());
+        cluster.nodes[0].0.state.config.limits.values.file_bytes = 1 << 20;
+        let limits = cluster.nodes[0].0.state.config.limits.values;
+        cluster.nodes[0].0.state.store.values_mut().set_limits(limits);
+        for number in (0..200).map(|number| number * step % 200) {
+            cluster.call(0, put(&format!("k{number:03}"), "v")).unwrap();
+        }
+        cluster.inputs.push((0, Input::Snapshot));
+        cluster.run(SECOND);
+        cluster.take_read_bytes();
+        cluster.call(0, Read::Range(Range::new(KeyRange::Prefix("k".into())))).unwrap();
+        cluster.take_read_bytes()
+    });
+    assert!(read_bytes[0] > 0 && read_bytes[0] == read_bytes[1], "{read_bytes:?}");
+}
+
+#[test]
+fn hash_is_the_same_for_cold_values_and_reads_none() {
+    let mut cluster = cluster_with((0..3).map(|number| large(&number.to_string())));
+    let cold = cluster.call(0, Read::Hash { revision: None }).unwrap();
+    assert_eq!(cluster.take_read_bytes(), 0);
+    cluster.nodes[0].0.state.config.limits.values.cache_bytes = 1 << 20;
+    cluster.call(0, Read::Range(Range::new(KeyRange::Prefix(Bytes::new())))).unwrap();
+    assert!(cluster.nodes[0].0.store().values().cached_bytes() > 0);
+    assert_eq!(cluster.call(0, Read::Hash { revision: None }), Ok(cold));
+}
+
+#[test]
+fn later_pages_of_a_list_do_not_count_the_changes_since_its_revision() {
+    let mut cluster = cluster_with((0..60).map(|_| "v".into()));
+    let mut range = Range { limit: Some(7), ..Range::new(KeyRange::Prefix("k".into())) };
+    for count in (0..=60).rev().step_by(7) {
+        let Ok(Reply::Range(page)) = cluster.call(0, Read::Range(range.clone())) else { panic!() };
+        assert_eq!((page.count, page.more), (count, count > 7));
+        range.keys = range.keys.after(&page.items.last().unwrap().key);
+        if range.revision.replace(range.revision.unwrap_or(page.revision)).is_none() {
+            (0..50).for_each(|key| _ = cluster.call(0, set(&format!("j{key}"))).unwrap());
+            // Counting would now exceed the main loop's budget, and wait for a job.
+            cluster.nodes[0].0.state.config.limits.inline_work_max = 20;
+            cluster.held_kind = Some(JobKind::Query);
+        }
+    }
+}
+
+#[test]
 fn sort_is_too_large_or_not_whatever_is_cached() {
     let keys_of_all = Range { keys_only: true, ..Range::new(KeyRange::Prefix(Bytes::new())) };
     let sorted = Read::Range(Range { sort_by: SortBy::Value, ..keys_of_all });

@@ -42,6 +42,7 @@ fn cold_read_delays_no_write_and_returns_its_value_to_the_cache() {
 #[test]
 fn small_cold_read_does_not_wait_for_a_large_one() {
     let mut cluster = Cluster { held_kind: Some(JobKind::Query), ..Cluster::new(1) };
+    (0..100).for_each(|key| _ = cluster.call(0, set(&key.to_string())).unwrap());
     let all = raft_kv_protocol::api::Range::new(KeyRange::Prefix(Bytes::new()));
     let list = cluster.submit(0, Read::Range(all));
     assert_eq!((cluster.get(0, "b"), cluster.reply(list)), (Ok(Some(large("b"))), None));

@@ -1,7 +1,7 @@
 //! Finds keys, old versions and changes, with work in proportion to what is found.
 //!
 //! - The index has a [`Subtree`] summary for each of its nodes. It counts a range in logarithmic
-//!   time, and lets a search skip the keys that are deleted or have not changed.
+//!   time, and lets a search skip the keys that are deleted, or too old or too new for it.
 //! - A count at an earlier revision undoes the creations and deletions since.
 //! - Every few versions of a key, one is a *landmark*. A read of the past looks up the nearest one,
 //!   and follows the links from there.
@@ -13,7 +13,7 @@ use crate::store::mvcc::sort::sort_by_value;
 use crate::store::page::Page;
 use crate::store::version::{Change, Position, Subtree, Version};
 use crate::values::Values;
-use raft_kv_protocol::api::{KeyRange, Range, RangeResult, SortBy};
+use raft_kv_protocol::api::{KeyRange, Range, RangeResult, RevisionBounds, SortBy};
 use raft_kv_protocol::error::Error;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -110,10 +110,27 @@ impl Mvcc {
         at: Position,
         descending: bool,
         budget: &mut WorkBudget,
+        visit: impl FnMut(Version<'a>, &mut WorkBudget) -> Result<bool, ReadError>,
+    ) -> Result<(), ReadError> {
+        self.scan_within(keys, RevisionBounds::default(), at, descending, budget, visit)
+    }
+
+    /// Like [`Mvcc::scan_while`], but may leave out the keys that were last changed before the
+    /// `bounds`, or created after them.
+    fn scan_within<'a>(
+        &'a self,
+        keys: &KeyRange,
+        bounds: RevisionBounds,
+        at: Position,
+        descending: bool,
+        budget: &mut WorkBudget,
         mut visit: impl FnMut(Version<'a>, &mut WorkBudget) -> Result<bool, ReadError>,
     ) -> Result<(), ReadError> {
         budget.spend_bytes(keys.size())?;
-        let may_have_keys = |subtree: &Subtree| subtree.live > 0 || subtree.newest >= at;
+        let may_have_keys = |subtree: &Subtree| {
+            let has_now = subtree.live > 0 && bounds.max.is_none_or(|max| subtree.oldest.0 <= max);
+            subtree.newest.revision >= bounds.min && (has_now || subtree.newest >= at)
+        };
         self.walk(keys, descending, may_have_keys, |newest| {
             let version = self.version_at(newest, at, budget)?.filter(|version| version.is_live());
             version.map_or(Ok(true), |version| visit(version, budget))
@@ -185,15 +202,20 @@ impl Mvcc {
             // A vector that doubles would take up to three times the memory while it grows.
             selected.reserve_exact(self.subtree_of(&range.keys).entries.min(budget.left()));
         }
-        self.scan_while(
+        // A key is created no later than it is changed, so either filter bounds both revisions.
+        let (changed, created) = (range.mod_revision, range.create_revision);
+        let max = changed.max.into_iter().chain(created.max).min();
+        let bounds = RevisionBounds { min: changed.min.max(created.min), max };
+        self.scan_within(
             &range.keys,
+            bounds,
             at,
             is_key_order && range.descending,
             budget,
             |version, budget| {
                 count += 1;
-                if range.mod_revision.admits(version.position.revision)
-                    && range.create_revision.admits(version.create_revision)
+                if changed.admits(version.position.revision)
+                    && created.admits(version.create_revision)
                 {
                     if is_key_order {
                         page.push(values, version, range.keys_only, budget)?;
@@ -230,13 +252,13 @@ impl Mvcc {
                 }
             }
         }
-        let items = page.items;
         let more = page.is_cut;
         if range.skip_count {
-            count = items.len() as u64;
-        } else if more && is_key_order {
+            count = page.len() as u64;
+        } else if (more && is_key_order) || bounds != RevisionBounds::default() {
             count = self.count(&range.keys, at, budget)?;
         }
+        let items = page.into_items(values, budget)?;
         Ok(RangeResult { revision, items, count, more })
     }
 

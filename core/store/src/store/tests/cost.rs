@@ -7,8 +7,8 @@ use crate::store::state::SCRUB_ROUNDS;
 use crate::store::watch::Watchers;
 use crate::values::Value;
 use raft_kv_protocol::api::{
-    Caller, KeyRange, Op, Outcome, Put, Range, RangeResult, Read, Txn, Watch, WatchEvent,
-    WatchRequest, Write,
+    Caller, KeyRange, Op, Outcome, Put, Range, RangeResult, Read, RevisionBounds, Txn, Watch,
+    WatchEvent, WatchRequest, Write,
 };
 use raft_kv_protocol::id::{LeaseId, Ticket};
 use rand_core::{Rng as _, SeedableRng as _};
@@ -92,6 +92,24 @@ fn a_read_skips_deleted_keys() {
     fixture.put_all(0..20_000);
     fixture.txn(delete(between(1, 19_999))).unwrap();
     assert_eq!(fixture.read_within(100, &Range::new(all())).items.len(), 2);
+}
+
+#[test]
+fn a_filter_on_revisions_skips_the_keys_that_it_leaves_out() {
+    let mut fixture = Fixture::default();
+    let early = fixture.put_all([7_000, 19_000]);
+    let late = fixture.put_all((0..20_000).filter(|number| ![7_000, 19_000].contains(number)));
+    fixture.put_all([5_000, 20_000]);
+    let since = RevisionBounds { min: late.unwrap().next(), max: None };
+    let until = RevisionBounds { min: Revision(0), max: early };
+    let any = RevisionBounds::default();
+    for (mod_revision, create_revision, found) in
+        [(since, any, 2), (any, since, 1), (until, any, 2), (any, until, 2)]
+    {
+        let range = Range { mod_revision, create_revision, ..Range::new(all()) };
+        let result = fixture.read_within(100, &range);
+        assert_eq!((result.items.len(), result.count), (found, 20_001));
+    }
 }
 
 #[test]
