@@ -48,7 +48,7 @@ impl watch_server::Watch for Backend {
         self.respond_with_stream(request, |backend, requests, outbox| async move {
             let store = backend.api.watch(&backend.context).await;
             let (watches, compacted) = (BTreeMap::new(), BTreeSet::new());
-            let (pending, postponed) = (None, VecDeque::new());
+            let (pending, postponed) = (VecDeque::new(), VecDeque::new());
             let call = WatchCall {
                 backend,
                 store,
@@ -74,16 +74,15 @@ struct WatchCall {
     compacted: BTreeSet<WatchId>,
     /// The lowest ID that the server has not yet chosen or skipped.
     next_id: WatchId,
-    /// The request that the store has yet to answer. The next one is not read until then, because
-    /// its ID and its response can depend on the answer.
-    pending: Option<Pending>,
+    /// The requests that the store has yet to answer, in order. No two are about one ID.
+    pending: VecDeque<(WatchId, Pending)>,
     /// The responses that have arrived between the pieces of a revision. None has changes.
     postponed: VecDeque<Watched>,
 }
 
 enum Pending {
     Create { state: WatchState, is_range_empty: bool },
-    Cancel(WatchId),
+    Cancel,
 }
 
 struct WatchState {
@@ -105,7 +104,7 @@ impl WatchCall {
         loop {
             tokio::select! {
                 response = self.store.receive() => self.on_response(response).await?,
-                request = requests.message(), if !is_half_closed && self.pending.is_none() => {
+                request = requests.message(), if !is_half_closed => {
                     match request? {
                         Some(request) => self.on_request(request).await?,
                         None => is_half_closed = true,
@@ -127,9 +126,10 @@ impl WatchCall {
             Some(RequestUnion::CreateRequest(create)) => self.create(&create).await?,
             Some(RequestUnion::CancelRequest(cancel)) => {
                 let id = cancel.watch_id.cast_unsigned();
+                self.await_answer_about(id).await?;
                 // An unknown ID gets no response.
                 if self.watches.contains_key(&id) || self.compacted.contains(&id) {
-                    self.pending = Some(Pending::Cancel(id));
+                    self.pending.push_back((id, Pending::Cancel));
                     self.store.send(WatchRequest::Cancel { id }).await.map_err(errors::status)?;
                 }
             }
@@ -146,6 +146,7 @@ impl WatchCall {
 
     async fn create(&mut self, request: &pb::WatchCreateRequest) -> Result<(), Status> {
         if request.start_revision < 0 {
+            self.await_all_answers().await?;
             return self.refuse("etcdserver: mvcc: required revision has been compacted").await;
         }
         let key = if request.key.is_empty() { &[0][..] } else { &request.key[..] };
@@ -160,30 +161,50 @@ impl WatchCall {
         // The store rejects an empty range too. Asking it keeps the refusal behind the responses to
         // earlier progress requests.
         let id = match request.watch_id.cast_unsigned() {
-            0 if !is_range_empty => self.choose_id(),
+            0 if !is_range_empty => self.choose_id().await?,
             id => id,
         };
+        self.await_answer_about(id).await?;
         let state = WatchState {
             wants_progress: request.progress_notify,
             allows_fragments: request.fragment,
             is_active: false,
             awaits_progress: false,
         };
-        self.pending = Some(Pending::Create { state, is_range_empty });
-        match self.store.send(WatchRequest::Create { id, watch }).await {
-            Ok(()) => Ok(()),
-            Err(error) => self.on_rejected(error).await,
+        if let Err(error) = self.store.send(WatchRequest::Create { id, watch }).await {
+            self.await_all_answers().await?;
+            return self.on_rejected(is_range_empty, error).await;
         }
+        self.pending.push_back((id, Pending::Create { state, is_range_empty }));
+        Ok(())
     }
 
-    fn choose_id(&mut self) -> WatchId {
+    async fn choose_id(&mut self) -> Result<WatchId, Status> {
         loop {
             let id = self.next_id;
             self.next_id += 1;
+            self.await_answer_about(id).await?;
             if !self.watches.contains_key(&id) && !self.compacted.contains(&id) {
-                return id;
+                return Ok(id);
             }
         }
+    }
+
+    /// Waits until it is known whether a watch has this ID.
+    async fn await_answer_about(&mut self, id: WatchId) -> Result<(), Status> {
+        if self.pending.iter().any(|(pending, _)| *pending == id) {
+            self.await_all_answers().await?;
+        }
+        Ok(())
+    }
+
+    /// Clients match responses to requests by their order, so a refusal must not overtake any.
+    async fn await_all_answers(&mut self) -> Result<(), Status> {
+        while !self.pending.is_empty() {
+            let response = self.store.receive().await;
+            Box::pin(self.on_response(response)).await?;
+        }
+        Ok(())
     }
 
     async fn request_progress_of_idle_watches(&mut self) -> Result<(), Status> {
@@ -239,9 +260,15 @@ impl WatchCall {
             {
                 return Err(Status::unavailable("authentication was turned off; watch again"));
             }
-            WatchEvent::Rejected { error, .. } => return self.on_rejected(error).await,
+            WatchEvent::Rejected { error, .. } => {
+                let is_range_empty = matches!(
+                    self.pending.pop_front(),
+                    Some((_, Pending::Create { is_range_empty: true, .. }))
+                );
+                return self.on_rejected(is_range_empty, error).await;
+            }
             WatchEvent::Created { id } => {
-                if let Some(Pending::Create { state, .. }) = self.pending.take() {
+                if let Some((_, Pending::Create { state, .. })) = self.pending.pop_front() {
                     self.compacted.remove(&id);
                     self.watches.insert(id, state);
                 }
@@ -274,7 +301,7 @@ impl WatchCall {
                 }
             }
             WatchEvent::Canceled { id } => {
-                self.pending = None;
+                self.pending.pop_front();
                 self.watches.remove(&id);
                 self.compacted.remove(&id);
                 pb::WatchResponse { canceled: true, ..self.response(id, revision) }
@@ -283,23 +310,20 @@ impl WatchCall {
         self.outbox.send(response).await
     }
 
-    async fn on_rejected(&mut self, error: Error) -> Result<(), Status> {
-        match (self.pending.take(), error) {
-            (_, error @ Error::Auth { .. }) => self.refuse(&errors::cancel_reason(error)).await,
-            (Some(Pending::Create { is_range_empty: true, .. }), _) => {
-                self.refuse("mvcc: watcher range is empty").await
-            }
-            (_, Error::Invalid { .. }) => {
+    async fn on_rejected(&mut self, is_range_empty: bool, error: Error) -> Result<(), Status> {
+        match error {
+            Error::Auth { .. } => self.refuse(&errors::cancel_reason(error)).await,
+            _ if is_range_empty => self.refuse("mvcc: watcher range is empty").await,
+            Error::Invalid { .. } => {
                 self.refuse("mvcc: duplicate watch ID provided on the WatchStream").await
             }
             // Clients treat a refusal as final, but reopen a stream that failed, at another node.
-            (_, error)
-                if error.is_retriable()
-                    && (self.watches.is_empty() || !matches!(error, Error::Overloaded { .. })) =>
+            _ if error.is_retriable()
+                && (self.watches.is_empty() || !matches!(error, Error::Overloaded { .. })) =>
             {
                 Err(Status::unavailable(error.to_string()))
             }
-            (_, error) => self.refuse(errors::status(error).message()).await,
+            _ => self.refuse(errors::status(error).message()).await,
         }
     }
 
@@ -375,7 +399,7 @@ impl WatchCall {
         first: Piece,
     ) -> Result<(), Status> {
         // The cancellation would cut off the message.
-        if matches!(self.pending, Some(Pending::Cancel(it)) if it == id) {
+        if self.pending.iter().any(|it| matches!(it, (of, Pending::Cancel) if *of == id)) {
             self.watches.remove(&id);
             return Ok(());
         }
