@@ -28,9 +28,9 @@ use std::path::{Path, PathBuf};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli apply app/ settings.yaml
-  raft-cli apply app/ settings.yaml --prune --check     exits with 4 if the store differs
+  raft-cli apply app/ settings.yaml --prune --check    # exits with 4 if the store differs
   raft-cli apply env/web/ .env --yes
-  raft-cli apply templates/ templates                   each file becomes a key
+  raft-cli apply templates/ templates                  # each file becomes a key
   consul kv export app/ | raft-cli apply app/ - --dry-run
 {\"db\": {\"host\": \"a\"}} becomes the key app/db/host. Values stay as they were written, a list is one
 value in JSON, and null is empty. It also reads the exports of Consul, of etcdctl -w json and of the
@@ -83,8 +83,13 @@ pub(super) async fn run(args: ApplyArgs, client: &Client, output: &Output) -> Re
     let (mut plan, limits) = run.plan().await?;
     let preview = plan.preview();
     run.show(&plan, &preview)?;
-    let doubt =
-        doubt(&args, &document, is_empty, &plan).filter(|_| preview.count(Action::Delete) > 0);
+    let deletes = preview.count(Action::Delete);
+    let doubt = if document.may_lack_values && preview.writes() > deletes {
+        Some("this empties the keys, because the file has no values, as after --keys-only".into())
+    } else {
+        let reason = doubt(&args, &document, is_empty, &plan).filter(|_| deletes > 0);
+        reason.map(|it| format!("--prune would delete {} although {it}", count_keys(deletes)))
+    };
     if preview.transactions() > 1 {
         warn(&format!(
             "the changes exceed what one request may have ({} or about {} keys), so they are not \
@@ -96,12 +101,10 @@ pub(super) async fn run(args: ApplyArgs, client: &Client, output: &Output) -> Re
     match doubt {
         Some(doubt) if args.yes => {
             return Err(CliError::usage(format!(
-                "nothing was written, because --prune would delete {} although {doubt}; correct \
-                 that, or leave out --yes to be asked",
-                count_keys(preview.count(Action::Delete))
+                "nothing was written: {doubt}; correct that, or leave out --yes to be asked"
             )));
         }
-        Some(doubt) => warn(&format!("--prune deletes keys although {doubt}")),
+        Some(doubt) => warn(&doubt),
         None => {}
     }
     if args.check && preview.steps() > 0 {

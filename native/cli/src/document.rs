@@ -8,13 +8,14 @@ pub(crate) mod directory;
 mod entry;
 mod env;
 mod foreign;
-mod json;
+pub(crate) mod json;
 mod lines;
 mod toml;
 mod tree;
 mod yaml;
 
 pub(crate) use entry::{BYTES_MAX, Document, Entry};
+pub(crate) use tree::{Kind, Node};
 
 use entry::{Unfit, twice};
 use std::path::Path;
@@ -24,6 +25,9 @@ use std::path::Path;
 const START: &str =
     "# Written by raft-cli export. Keep the last line, which shows that the file is whole.";
 const END: &str = "# End of the export.";
+
+/// The error for an export without its end. Even the last value that it has may be cut.
+const CUT: &str = "this export has been cut off, because it lacks its last line; export it again";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
@@ -70,7 +74,7 @@ impl Format {
         }
         let has_line = |wanted| text.lines().any(|line| line.trim() == wanted);
         if self.has_comments() && has_line(START) && !has_line(END) {
-            document.doubt = Some("it lacks the line with which an export ends");
+            return Err(format!("{CUT}, or add the line \"{END}\" if nothing else is missing"));
         } else if self.has_comments() && !text.trim_end_matches([' ', '\t']).ends_with('\n') {
             document.doubt = Some("its last line has no line break");
         }

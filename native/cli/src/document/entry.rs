@@ -23,6 +23,8 @@ pub(crate) struct Document {
     pub(crate) entries: Vec<Entry>,
     /// Why the file may have been cut off, as a clause.
     pub(crate) doubt: Option<&'static str>,
+    /// Whether it may list the keys without their values.
+    pub(crate) may_lack_values: bool,
     /// Whether it may come from the page, which exports no secrets.
     pub(crate) may_lack_secrets: bool,
     /// The number of entries that are left out because they had a lease.

@@ -12,6 +12,10 @@ fn is_in_name(c: char) -> bool {
 }
 
 pub(super) fn read(text: &str) -> Result<Document, String> {
+    if let Some(offset) = text.find('\r') {
+        let cause = "a carriage return without a line feed; save the file with other line ends";
+        return Err(malformed("in a .env file", text, offset, cause));
+    }
     let (mut document, mut rest) = (Document::default(), text.trim_start());
     while !rest.is_empty() {
         let offset = text.len() - rest.len();
@@ -25,12 +29,13 @@ pub(super) fn read(text: &str) -> Result<Document, String> {
     Ok(document)
 }
 
-/// Reads `NAME=VALUE`, and leaves `rest` in its last line.
+/// Reads `NAME=VALUE` or `NAME: VALUE`, and leaves `rest` in its last line.
 fn assignment(rest: &mut &str) -> Result<Entry, &'static str> {
     let exported = rest.strip_prefix("export").filter(|it| it.starts_with(BLANKS));
     let start = exported.map_or(*rest, |it| it.trim_start_matches(BLANKS));
     let (name, after) = start.split_at(start.find(|c| !is_in_name(c)).unwrap_or(start.len()));
-    let after = after.trim_start_matches(BLANKS).strip_prefix('=').filter(|_| !name.is_empty());
+    let after = after.trim_start_matches(BLANKS);
+    let after = after.strip_prefix('=').or(after.strip_prefix(": ")).filter(|_| !name.is_empty());
     *rest = after.ok_or("expected NAME=VALUE")?;
     let mut chars = rest.trim_start_matches(BLANKS).chars();
     let Some(quote @ ('\'' | '"')) = chars.next() else {
@@ -70,6 +75,10 @@ pub(super) fn write(entries: &[Entry]) -> Result<String, Unfit> {
             return Err(entry.unfit("a variable cannot have its name (raft-cli exec converts it)"));
         } else if value.contains('\0') {
             return Err(entry.unfit("its value has a NUL byte"));
+        }
+        // A shell would take an assignment to such a name for a command.
+        if name.contains(['.', '-']) || name.starts_with(|c: char| c.is_ascii_digit()) {
+            text.push_str("export ");
         }
         text.extend([name, "="]);
         if value.chars().all(|c| is_in_name(c) || "/:,@+=%".contains(c)) {

@@ -22,6 +22,8 @@ pub(super) fn read(root: &Node, text: &str, prefix: &[u8]) -> Option<Result<Docu
         document.doubt = Some("etcdctl has stopped at its --limit");
     }
     let list = if is_consul { Some(root) } else { root.get("kvs") };
+    document.may_lack_values =
+        list.is_some_and(|list| is_etcd && list.children().all(|it| it.get("value").is_none()));
     let added = list.into_iter().flat_map(Node::children).try_for_each(|item| {
         let key = match item.get("key").map(|key| &key.kind) {
             Some(Kind::Text(key)) if is_consul => Ok((**key).into()),

@@ -118,6 +118,29 @@ fn export_that_is_cut_anywhere_is_malformed_doubted_or_empty() {
 }
 
 #[test]
+fn export_without_its_end_and_a_list_of_keys_are_not_taken_for_values() {
+    let text = Yaml.write(&[Entry::new("a", "34567")], b"").unwrap();
+    assert!(error(Yaml, &text[..text.find("567").unwrap()]).contains("has been cut off"));
+    let keys_only = r#"{"header": {"cluster_id": 7, "revision": 3}, "kvs": [{"key": "YQ=="}]}"#;
+    assert!(Json.read(keys_only, b"").unwrap().may_lack_values);
+}
+
+#[test]
+fn env_has_no_line_that_is_misread_or_run() {
+    assert!(error(Env, "# comment\rA=1\rB=2\r").contains("carriage return"));
+    assert_eq!(read(Env, "A: b\n"), ["A=b"]);
+    let text = Env.write(&["1x", "a.b", "c"].map(|name| Entry::new(name, "1")), b"").unwrap();
+    assert!(text.contains("\nexport 1x=1\nexport a.b=1\nc=1\n"), "{text}");
+}
+
+#[test]
+fn annotations_of_kubernetes_keep_their_names_and_stay_strings() {
+    let text = "grafana.ini:\n  debug: true\npodAnnotations:\n  prometheus.io/scrape: \"true\"\n";
+    let written = Yaml.write(&Yaml.read(text, b"").unwrap().entries, b"").unwrap();
+    assert!(written.contains(text), "{written}");
+}
+
+#[test]
 fn whatever_is_written_is_read_back_and_only_json_lines_take_everything() {
     let pieces = [
         "a",

@@ -11,14 +11,14 @@ use std::collections::HashMap;
 pub(super) const DEPTH_MAX: usize = 16;
 
 #[derive(Clone, Debug)]
-pub(super) struct Node {
-    pub(super) kind: Kind,
+pub(crate) struct Node {
+    pub(crate) kind: Kind,
     /// Where the text has the node or, in a map, its name.
     pub(super) offset: usize,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Null,
     Text(String),
     /// A boolean or a number in JSON's syntax, exactly as it was written.
@@ -210,7 +210,9 @@ fn group(mut leaves: &mut [(&str, Kind)], depth: usize) -> Node {
         match folder.map(|it| &it[..it.len() - 1]).filter(|name| !has_value(&members, name)) {
             Some(name) => {
                 part.iter_mut().for_each(|(own, _)| *own = &own[name.len() + 1..]);
-                members.push((name.to_owned(), group(part, depth + 1)));
+                let node =
+                    if is_metadata(name, part) { metadata(part) } else { group(part, depth + 1) };
+                members.push((name.to_owned(), node));
             }
             None => members.extend(part.iter_mut().map(|(name, kind)| {
                 ((*name).to_owned(), std::mem::replace(kind, Kind::Null).into())
@@ -218,4 +220,27 @@ fn group(mut leaves: &mut [(&str, Kind)], depth: usize) -> Node {
         }
     }
     Kind::Map(members).into()
+}
+
+/// Whether a folder has annotations or labels of Kubernetes, such as `prometheus.io/scrape`.
+fn is_metadata(folder: &str, leaves: &[(&str, Kind)]) -> bool {
+    let folder = folder.to_ascii_lowercase();
+    let is_label = |(name, kind): &(&str, Kind)| {
+        name.split_once('/').is_none_or(|(it, rest)| it.contains('.') && !rest.contains('/'))
+            && !matches!(kind, Kind::Map(_))
+    };
+    ["annotations", "labels", "selector"].iter().any(|end| folder.ends_with(end))
+        && leaves.iter().all(is_label)
+}
+
+/// Their names keep the slash, and Kubernetes accepts only strings as their values.
+fn metadata(leaves: &mut [(&str, Kind)]) -> Node {
+    let members = leaves.iter_mut().map(|(name, kind)| {
+        let kind = match std::mem::replace(kind, Kind::Null) {
+            Kind::Literal(text) => Kind::Text(text),
+            kind => kind,
+        };
+        ((*name).to_owned(), kind.into())
+    });
+    Kind::Map(members.collect()).into()
 }
