@@ -17,11 +17,13 @@ use std::ffi::{OsStr, OsString};
 use std::future::poll_fn;
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::process::{self, Command, ExitStatus};
+use std::process::{self, Command, ExitStatus, Stdio};
 use std::task::Poll;
 use std::time::Duration;
 use terminal::Terminal;
 use tokio::signal::unix::{self, SignalKind};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
 
 /// The signals that would otherwise end `raft-cli` before it has cleaned up.
 const HANDLED: [Signal; 6] =
@@ -34,9 +36,10 @@ const GRACE: Duration = Duration::from_secs(10);
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
-    /// Starts receiving the [`HANDLED`] signals.
+    /// Starts receiving the [`HANDLED`] signals. Under `nohup`, SIGHUP stays ignored.
     pub(super) fn install() -> Result<Self, CliError> {
-        Self::of(&HANDLED)
+        let is_handled = |signal: &Signal| *signal != Signal::HUP || !is_ignored(*signal);
+        Self::of(&Vec::from_iter(HANDLED.into_iter().filter(is_handled)))
     }
 
     fn of(signals: &[Signal]) -> Result<Self, CliError> {
@@ -65,6 +68,16 @@ impl Signals {
 /// Whether a service ends after this signal. It may reload its settings after the others.
 pub(super) fn asks_to_stop(signal: Signal) -> bool {
     [Signal::INT, Signal::TERM, Signal::QUIT].contains(&signal)
+}
+
+#[expect(unsafe_code, reason = "neither std nor rustix can read what a signal does")]
+fn is_ignored(signal: Signal) -> bool {
+    // SAFETY: Zeros are a valid `sigaction`, and without a new action the call only reads the old.
+    unsafe {
+        let mut old: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(signal.as_raw(), std::ptr::null(), &raw mut old) == 0
+            && old.sa_sigaction == libc::SIG_IGN
+    }
 }
 
 fn listen(signal: Signal) -> Result<unix::Signal, CliError> {
@@ -115,7 +128,9 @@ impl Child {
         lease.iter().for_each(|lease| guard.extend(|| lease.time_left()));
         let process = command.spawn().map_err(|error| cannot_run(command.get_program(), &error))?;
         guard.on_started(Pid::from_child(&process));
-        let terminal = device.map(|device| Terminal::share(device, Pid::from_child(&process)));
+        // Ctrl-C must reach `raft-cli` if that has something to do before a service stops.
+        let is_service = lease.is_none();
+        let terminal = device.map(|it| Terminal::share(it, Pid::from_child(&process), is_service));
         Ok(Self { process, lease, guard, changes, job_signals, terminal })
     }
 
@@ -220,6 +235,31 @@ pub(super) async fn run(
                 }
             }
         }
+    }
+}
+
+/// Like [`run`], for a command that needs no terminal. It has a process group of its own, which gets
+/// all `signals`, and is killed after `limit`. There is no exit code then.
+pub(super) async fn run_for(
+    limit: Duration,
+    mut command: Command,
+    signals: &mut Signals,
+) -> Result<(Option<u8>, Option<Signal>), CliError> {
+    command.process_group(0).stdin(Stdio::null());
+    let mut process = command.spawn().map_err(|error| cannot_run(command.get_program(), &error))?;
+    let (group, deadline) = (Pid::from_child(&process), Instant::now() + limit);
+    let mut exit = spawn_blocking(move || process.wait().map_or(1, exit_code));
+    let (mut last, mut is_late) = (None, false);
+    loop {
+        let signal = tokio::select! {
+            code = &mut exit => return Ok((code.ok().filter(|_| !is_late), last)),
+            signal = signals.next() => *last.insert(signal),
+            () = sleep_until(deadline), if !is_late => {
+                is_late = true;
+                Signal::KILL
+            }
+        };
+        let _ = kill_process_group(group, signal);
     }
 }
 

@@ -19,7 +19,7 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 use template::Template;
 use tokio::time::sleep;
@@ -42,6 +42,9 @@ const PLACEHOLDER: &str = "{}";
 
 /// The longest time until a failed write, check or reload is repeated without a change of the keys.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// How long a check or a reload may hold up later changes.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 pub(super) struct RenderArgs {
@@ -78,8 +81,7 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let prefix = bytes(args.prefix.clone());
     let (targets, signals) = (targets(&args)?, Signals::install()?);
-    let mut renderer =
-        Renderer { args, output, targets, signals, needs_reload: false, signal: None };
+    let mut renderer = Renderer { args, output, targets, signals, signal: None };
     if renderer.args.once {
         let (keys, _) = tokio::select! {
             read = mirror::read(client, &prefix) => read?,
@@ -160,8 +162,6 @@ struct Renderer<'a> {
     output: &'a Output,
     targets: Vec<Target>,
     signals: Signals,
-    /// Whether a file has changed since the last reload that succeeded.
-    needs_reload: bool,
     /// A signal that has arrived during a command. It takes effect after the update.
     signal: Option<Signal>,
 }
@@ -193,7 +193,7 @@ impl Renderer<'_> {
         };
         if let Some(check) = before {
             for (_, file) in &staged {
-                self.check(&check.replace(PLACEHOLDER, &shell::path(file.path()))).await?;
+                self.check(&with_path(&check, file.path())).await?;
             }
         }
         // Dropping these puts the old files back.
@@ -205,43 +205,60 @@ impl Renderer<'_> {
         if let Some(check) = after {
             self.check(&check).await?;
         }
+        for (path, _) in installed.iter().filter(|_| !self.args.command.is_empty()) {
+            file::set_awaits_reload(path, true).map_err(|error| unwritable(path, &error))?;
+        }
         for (path, file) in installed {
             file.keep();
-            self.needs_reload = true;
             // A closed pipe must not keep the service from being reloaded.
             let path = path.to_string_lossy();
             let _ = self.output.line(&json!({ "file": path }), &format!("Wrote {path}"));
         }
-        if let Some(command) = child::command(&self.args.command).filter(|_| self.needs_reload) {
-            let code = self.run(command).await?;
-            if code != 0 {
-                let message = format!(
-                    "the files are current, but the reload has exited with {code}; check the service"
-                );
-                return Err(CliError::Other {
-                    code: "reload_failed",
-                    message,
-                    exit_code: EXIT_OTHER,
-                });
-            }
+        self.reload().await
+    }
+
+    /// Runs the command, if a file has changed since that last succeeded.
+    async fn reload(&mut self) -> Result<(), CliError> {
+        let paths = Vec::from_iter(self.targets.iter().map(|target| target.path.clone()));
+        let is_due = paths.iter().any(|path| file::awaits_reload(path).unwrap_or(true));
+        let Some(command) = child::command(&self.args.command).filter(|_| is_due) else {
+            return Ok(());
+        };
+        if let Some(cause) = self.run(command).await? {
+            let message =
+                format!("the files are current, but the reload {cause}; check the service");
+            return Err(CliError::Other { code: "reload_failed", message, exit_code: EXIT_OTHER });
         }
-        self.needs_reload = false;
-        Ok(())
+        paths.iter().try_for_each(|path| {
+            file::set_awaits_reload(path, false).map_err(|error| unwritable(path, &error))
+        })
     }
 
     async fn check(&mut self, script: &str) -> Result<(), CliError> {
-        let code = self.run(child::shell(script.as_ref())).await?;
-        let message = format!(
-            "no file was changed: the check has exited with {code}; correct the keys or the template"
-        );
-        let failure = CliError::Other { code: "check_failed", message, exit_code: EXIT_OTHER };
-        if code == 0 { Ok(()) } else { Err(failure) }
+        let Some(cause) = self.run(child::shell(script.as_ref())).await? else { return Ok(()) };
+        let advice = match self.signal {
+            Some(_) => "run render again",
+            None => "correct the keys, the template or the check",
+        };
+        let message = format!("no file was changed: the check {cause}; {advice}");
+        Err(CliError::Other { code: "check_failed", message, exit_code: EXIT_OTHER })
     }
 
-    async fn run(&mut self, mut command: Command) -> Result<u8, CliError> {
-        command.stdin(Stdio::null());
-        let (code, signal) = child::run(command, &mut self.signals).await?;
+    /// Runs a check or a reload. Returns how it has failed, as the rest of a sentence.
+    async fn run(&mut self, command: Command) -> Result<Option<String>, CliError> {
+        let (code, signal) = child::run_for(COMMAND_TIMEOUT, command, &mut self.signals).await?;
         self.signal = self.signal.or(signal);
-        Ok(code)
+        Ok(match code {
+            Some(0) => None,
+            _ if signal.is_some() => Some("was interrupted".to_owned()),
+            Some(code) => Some(format!("has exited with {code}")),
+            None => Some(format!("was killed after {} seconds", COMMAND_TIMEOUT.as_secs())),
+        })
     }
+}
+
+/// Puts `path` in the place of each placeholder, and of any quotes around that.
+fn with_path(script: &str, path: &Path) -> String {
+    let bare = script.replace("\"{}\"", PLACEHOLDER).replace("'{}'", PLACEHOLDER);
+    bare.replace(PLACEHOLDER, &shell::path(path))
 }

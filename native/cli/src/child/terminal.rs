@@ -34,18 +34,22 @@ pub(super) struct Terminal {
     command: Pid,
     /// The last signal that was passed on. The rest of this group must not get it again.
     forwarded: Option<Signal>,
+    /// Whether the command gets the terminal only when it tries to use it.
+    is_on_demand: bool,
 }
 
 impl Terminal {
-    pub(super) fn share(device: OwnedFd, command: Pid) -> Self {
-        let terminal = Self { device, command, forwarded: None };
+    pub(super) fn share(device: OwnedFd, command: Pid, is_on_demand: bool) -> Self {
+        let terminal = Self { device, command, forwarded: None, is_on_demand };
         terminal.resume();
         terminal
     }
 
     /// Continues the command. It gets the terminal at once if no script or pipeline shares it.
     pub(super) fn resume(&self) {
-        if getpgrp() == getpid() && io::stdin().is_terminal() && io::stdout().is_terminal() {
+        let is_alone =
+            getpgrp() == getpid() && io::stdin().is_terminal() && io::stdout().is_terminal();
+        if is_alone && !self.is_on_demand {
             self.hand_over(getpgrp(), self.command);
         }
         let _ = kill_process_group(self.command, Signal::CONT);

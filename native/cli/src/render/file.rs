@@ -3,9 +3,14 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{self, Path, PathBuf};
-use tempfile::{NamedTempFile, TempPath};
+use tempfile::TempPath;
+
+/// A staged file's name is this, some random letters, and the [`staged_suffix`].
+const STAGED_PREFIX: &str = ".render-";
+const STAGED_RANDOM_BYTES: usize = 6;
 
 /// The file that `path` leads to. It need not exist, but its directory must.
 pub(super) fn resolve(path: &Path) -> io::Result<PathBuf> {
@@ -25,22 +30,81 @@ pub(super) fn resolve(path: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Where the old file is while the new one is checked. `include *` does not match the name.
+/// A hidden name beside `path`, which `include *` does not match.
+fn beside(path: &Path, suffix: &str) -> PathBuf {
+    path.with_file_name(OsString::from_iter([".".as_ref(), name_of(path), suffix.as_ref()]))
+}
+
+/// Where the old file is while the new one is checked.
 fn backup_of(path: &Path) -> PathBuf {
-    let name = OsString::from_iter([".".as_ref(), name_of(path), ".last-good".as_ref()]);
-    path.with_file_name(name)
+    beside(path, ".last-good")
+}
+
+/// Exists while a file that replaces none is checked.
+fn first_mark_of(path: &Path) -> PathBuf {
+    beside(path, ".unchecked")
+}
+
+/// Exists from a change of the file until a reload has succeeded.
+fn reload_mark_of(path: &Path) -> PathBuf {
+    beside(path, ".not-reloaded")
 }
 
 fn name_of(path: &Path) -> &std::ffi::OsStr {
     path.file_name().expect("a resolved path has a name")
 }
 
-/// Puts the old file back if a process was killed before it had checked the new one.
-pub(super) fn recover(path: &Path) -> io::Result<()> {
+/// A checker may go by the extension, so a staged file ends with the name of its target.
+fn staged_suffix(path: &Path) -> OsString {
+    OsString::from_iter([".".as_ref(), name_of(path)])
+}
+
+fn unless_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+/// Takes back a new file that has not passed its check.
+fn put_back(path: &Path) -> io::Result<()> {
+    if first_mark_of(path).exists() {
+        unless_missing(fs::remove_file(path))?;
+        fs::remove_file(first_mark_of(path))?;
+    }
     // A rename does nothing if both names are those of one file.
-    match fs::rename(backup_of(path), path).and_then(|()| fs::remove_file(backup_of(path))) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        result => result,
+    let backup = backup_of(path);
+    unless_missing(fs::rename(&backup, path).and_then(|()| fs::remove_file(&backup)))
+}
+
+/// Removes the unchecked files that a killed process has left.
+pub(super) fn recover(path: &Path) -> io::Result<()> {
+    let suffix = staged_suffix(path);
+    // A directory need not be readable for its files to be replaced.
+    for entry in path.parent().and_then(|dir| fs::read_dir(dir).ok()).into_iter().flatten() {
+        let entry = entry?;
+        let name = entry.file_name();
+        let rest = name.as_bytes().strip_prefix(STAGED_PREFIX.as_bytes());
+        if rest.and_then(|rest| rest.get(STAGED_RANDOM_BYTES..)) == Some(suffix.as_bytes()) {
+            unless_missing(fs::remove_file(entry.path()))?;
+        }
+    }
+    put_back(path)
+}
+
+/// Whether the file that `path` leads to has changed since its service was last reloaded.
+pub(super) fn awaits_reload(path: &Path) -> io::Result<bool> {
+    Ok(reload_mark_of(&resolve(path)?).exists())
+}
+
+/// Records that for this process and later ones.
+pub(super) fn set_awaits_reload(path: &Path, awaits: bool) -> io::Result<()> {
+    let mark = reload_mark_of(&resolve(path)?);
+    if awaits { create_mark(&mark) } else { unless_missing(fs::remove_file(mark)) }
+}
+
+/// Follows no link that someone else has put there.
+fn create_mark(path: &Path) -> io::Result<()> {
+    match File::create_new(path) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
     }
 }
 
@@ -52,10 +116,7 @@ pub(super) struct Staged {
 }
 
 /// A new file in its place. Dropping it puts back what was there.
-pub(super) struct Installed {
-    target: Option<PathBuf>,
-    replaces: bool,
-}
+pub(super) struct Installed(Option<PathBuf>);
 
 impl Staged {
     /// Writes `content` beside `path`, with that file's mode and owner, unless it has that content.
@@ -68,10 +129,12 @@ impl Staged {
             }
             old => Some(old?),
         };
-        // A checker may go by the extension.
-        let suffix = OsString::from_iter([".".as_ref(), name_of(&target)]);
         let dir = target.parent().expect("a resolved path has a directory");
-        let mut file = NamedTempFile::with_suffix_in(suffix, dir)?;
+        let mut file = tempfile::Builder::new()
+            .prefix(STAGED_PREFIX)
+            .rand_bytes(STAGED_RANDOM_BYTES)
+            .suffix(&staged_suffix(&target))
+            .tempfile_in(dir)?;
         file.write_all(content)?;
         if let Some(old) = &old {
             copy_owner_and_mode(old, file.as_file())?;
@@ -89,8 +152,10 @@ impl Staged {
         if replaces {
             let _ = fs::remove_file(backup_of(&target));
             fs::hard_link(&target, backup_of(&target))?;
+        } else {
+            create_mark(&first_mark_of(&target))?;
         }
-        let installed = Installed { target: Some(target.clone()), replaces };
+        let installed = Installed(Some(target.clone()));
         temporary.persist(target)?;
         Ok(installed)
     }
@@ -106,15 +171,16 @@ fn copy_owner_and_mode(old: &fs::Metadata, file: &File) -> io::Result<()> {
 
 impl Installed {
     pub(super) fn keep(mut self) {
-        let _ = self.target.take().map(|target| fs::remove_file(backup_of(&target)));
+        for path in self.0.take().into_iter().flat_map(|it| [backup_of(&it), first_mark_of(&it)]) {
+            let _ = fs::remove_file(path);
+        }
     }
 }
 
 impl Drop for Installed {
     fn drop(&mut self) {
-        let Some(target) = &self.target else { return };
-        // If this fails, the backup stays for the next start.
-        let _ = if self.replaces { recover(target) } else { fs::remove_file(target) };
+        // If this fails, the next start tries again.
+        let _ = self.0.as_deref().map(put_back);
     }
 }
 
@@ -137,6 +203,10 @@ mod tests {
         symlink("real", &link).unwrap();
         drop(install(&link, "rejected"));
         assert!(!real.exists());
+        std::mem::forget(install(&link, "killed during its check"));
+        std::mem::forget(Staged::unless_equal(&link, b"killed before it was installed"));
+        recover(&real).unwrap();
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
         install(&link, "first").keep();
         assert_eq!(state(), ("first".into(), 0o600));
 

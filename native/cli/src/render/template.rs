@@ -1,21 +1,27 @@
 //! Templates in Jinja's syntax. A missing key is an error, and a value is never escaped or run.
 
+use crate::document::{Kind, Node, json};
 use crate::error::CliError;
 use crate::mirror::Keys;
 use crate::output::escape;
 use crate::shared::{EXIT_OTHER, EXIT_USAGE};
 use crate::values::read_file;
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Enumerator, Object, Rest, Serde, ValueKind, ValueOrKwargs};
+use minijinja::value::{Enumerator, Object, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{
-    AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, context,
-    escape_formatter, filters,
+    AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context, escape_formatter,
 };
 use raft_kv_client::Bytes;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 const BYTES_MAX: usize = 16 << 20;
+
+/// The filters that turn their arguments into text or a number. Even in the strict mode, many of
+/// them would take a missing value for an empty one.
+const CHECKED_FILTERS: &str = "abs bool capitalize e escape float format indent int join lines \
+    lower pprint replace round safe split string sum title tojson trim upper";
 
 pub(super) struct Template {
     environment: Environment<'static>,
@@ -31,21 +37,20 @@ impl Template {
         let mut environment = Environment::new();
         environment.set_undefined_behavior(UndefinedBehavior::Strict);
         environment.set_auto_escape_callback(|_| AutoEscape::None);
-        environment
-            .set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
+        environment.set_unknown_method_callback(|state, value, method, arguments| {
+            // The second argument of `get` is a default, which may be missing if it is not needed.
+            arguments.iter().filter(|_| method != "get").try_for_each(check_argument)?;
+            minijinja_contrib::pycompat::unknown_method_callback(state, value, method, arguments)
+        });
         environment.add_filter("fromjson", from_json);
-        for (name, filter) in [
-            ("join", Value::from_function(filters::join)),
-            ("tojson", Value::from_function(filters::tojson)),
-        ] {
-            environment.add_filter(
-                name,
-                move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
-                    let arguments = Vec::from_iter(arguments.iter().map(|it| Value::clone(it)));
-                    arguments.iter().try_for_each(check_whole)?;
-                    filter.call(state, &arguments)
-                },
-            );
+        let plain = Arc::new(environment.clone());
+        for name in CHECKED_FILTERS.split(' ') {
+            let plain = plain.clone();
+            environment.add_filter(name, move |arguments: Rest<ValueOrKwargs>| {
+                let arguments = Vec::from_iter(arguments.iter().map(|it| Value::clone(it)));
+                arguments.iter().try_for_each(check_argument)?;
+                plain.empty_state().apply_filter(name, &arguments)
+            });
         }
         environment.set_formatter(|out, state, value| {
             check_parts(value).and_then(|()| escape_formatter(out, state, value))
@@ -117,6 +122,11 @@ fn check_whole(value: &Value) -> Result<(), Error> {
     if value.is_undefined() { Err(ErrorKind::UndefinedError.into()) } else { check_parts(value) }
 }
 
+/// Like [`check_whole`], but does not visit all `keys`, of which none can be missing.
+fn check_argument(value: &Value) -> Result<(), Error> {
+    if value.downcast_object_ref::<Map>().is_some() { Ok(()) } else { check_whole(value) }
+}
+
 /// Fails if a list or a map has a missing value.
 fn check_parts(value: &Value) -> Result<(), Error> {
     match value.kind() {
@@ -128,10 +138,31 @@ fn check_parts(value: &Value) -> Result<(), Error> {
 
 /// Reads a list, which `apply` stores as JSON.
 fn from_json(text: &str) -> Result<Value, Error> {
-    let parsed: serde_json::Value = serde_json::from_str(text).map_err(|error| {
-        Error::new(ErrorKind::InvalidOperation, format!("the value is not JSON ({error})"))
-    })?;
-    Ok(Serde(parsed).into())
+    let root = json::parse(text).ok().filter(|_| !text.trim().is_empty());
+    root.map(from_node).ok_or(Error::new(ErrorKind::InvalidOperation, "the value is not JSON"))
+}
+
+/// A number stays text if it would not be printed as it was written.
+fn from_node(node: Node) -> Value {
+    match node.kind {
+        Kind::Null => Value::from(()),
+        Kind::Literal(text) if let Ok(boolean) = text.parse::<bool>() => boolean.into(),
+        Kind::Literal(text) => {
+            let numbers = [
+                text.parse::<i128>().ok().map(Value::from),
+                text.parse::<f64>().ok().map(Value::from),
+            ];
+            let exact = numbers.into_iter().flatten().find(|number| number.to_string() == text);
+            exact.unwrap_or_else(|| text.into())
+        }
+        Kind::Text(text) => text.into(),
+        Kind::Binary(bytes) => Value::from_bytes(bytes),
+        Kind::List(elements) => Vec::from_iter(elements.into_iter().map(from_node)).into(),
+        Kind::Map(members) => {
+            let members = members.into_iter().map(|(name, node)| (name, from_node(node)));
+            BTreeMap::from_iter(members).into()
+        }
+    }
 }
 
 #[cfg(test)]
@@ -152,6 +183,11 @@ mod tests {
             ("{{ 1 if 'b' in keys }}{{ [keys['web/1']] | tojson(indent=false) }}", r#"["h:80"]"#),
             ("{{ keys.a }}\n", "<{{ 1 }}>\n"),
             ("{{ keys['list'] | fromjson | join(' ') }}", "1 x"),
+            (
+                "{{ '[1.10,0.5,1e3,12345678901234567890123]' | fromjson | join(' ') }}",
+                "1.10 0.5 1e3 12345678901234567890123",
+            ),
+            ("{{ ('[2]' | fromjson)[0] + 1 }} {{ 'a\nb' | indent(width=1) }}", "3 a\n b"),
             ("{{ keys['b'] | default('d') }}{{ keys.get('b', 'e') }}", "de"),
             ("{% for k in keys if k.startswith('web/') %}{{ keys[k] }}{% endfor %}", "h:80"),
         ] {
@@ -165,6 +201,16 @@ mod tests {
             "{{ keys[K] }}",
             "{{ keys[K] | upper }}",
             "{{ keys[K] | int }}",
+            "{{ keys[K] | indent(2) }}",
+            "{{ keys[K] | e }}",
+            "{{ keys[K] | pprint }}",
+            "{{ keys[K] | length }}",
+            "{{ keys[K] | list }}",
+            "{{ keys[K] | fromjson }}",
+            "{{ [keys[K]] | map('indent', 2) | first }}",
+            "{{ '%s' | format(keys[K]) }}",
+            "{{ '{}'.format(keys[K]) }}",
+            "{{ ','.join([keys[K], 'a']) }}",
             "{{ keys[K] | tojson }}",
             "{{ {'a': [keys[K]]} | tojson }}",
             "{{ [keys[K]] }}",
