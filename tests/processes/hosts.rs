@@ -45,6 +45,38 @@ fn render_reloads_once_for_a_revision_and_keeps_the_last_good_files() {
 }
 
 #[test]
+fn render_repeats_the_reload_that_an_earlier_run_has_left_undone() {
+    let cluster = Cluster::start_with_size(1, 0);
+    ok(&cluster, &["set", "port", "80"]);
+    let render = |reload: &[&str]| {
+        let mut command = command(&cluster, "render port --once --value");
+        let output = CommandOutput::run(
+            command.args(["a b", "--check", "test -f \"{}\"", "--"]).args(reload),
+        );
+        (output.code, output.stdout)
+    };
+    assert_eq!(render(&["false"]), (1, "Wrote a b\n".into()));
+    assert_eq!(render(&["echo", "reloaded"]), (0, "reloaded\n".into()));
+    assert_eq!(render(&["echo", "reloaded"]), (0, String::new()));
+}
+
+#[test]
+fn register_follows_the_renewal_of_its_certificates() {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.use_tls();
+    cluster.start_node(1);
+    let _register = spawn(&cluster, "register web up", &[]);
+    wait_until("the key exists", || run(&cluster, "get web").code == 0);
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.certs_dir()).unwrap();
+    let certs = cluster.certs_dir();
+    assert_eq!(cluster.cli(["certs", "init", certs.to_str().unwrap(), "localhost"]).code, 0);
+    cluster.start_node(1);
+    ok(&cluster, &["delete", "web"]);
+    wait_until("the key is written again", || run(&cluster, "get web").code == 0);
+}
+
+#[test]
 fn render_and_register_go_on_in_a_restored_cluster() {
     let mut cluster = Cluster::start_with_size(1, 0);
     ok(&cluster, &["set", "app/color", "blue"]);

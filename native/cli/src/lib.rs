@@ -71,6 +71,7 @@ use error::CliError;
 use output::Output;
 use raft_kv_client::{Bytes, Client, ConnectOptions, Scan};
 pub use raft_kv_net::page::Page;
+use raft_kv_net::tls::Connector;
 use raft_kv_protocol::api::{Condition, KeyRange, Put, Write};
 use raft_kv_protocol::id::Revision;
 use raft_kv_protocol::request::Consistency;
@@ -157,7 +158,12 @@ async fn run(mut cli: Cli, page: Page, output: &Output) -> Result<(), CliError> 
     }
     cli.cluster = cli.connect.complete(cli.cluster)?;
     let (login, is_node) = (cli.connect.login()?, cli.connect.is_node());
-    let options = cli.connect.options(&cli.cluster.clone().unwrap_or_default())?;
+    let mut options = cli.connect.options(&cli.cluster.clone().unwrap_or_default())?;
+    let is_service =
+        matches!(cli.command, Command::Render(_) | Command::Exec(_) | Command::Register(_));
+    if is_service && options.tls.is_some() {
+        options.tls = Some(Connector::following(cli.connect.paths())?);
+    }
     match dispatch(cli, ConnectOptions { login, ..options }, page, output).await {
         Err(CliError::Request(error)) if is_node && lease::is_denied(&error) => {
             let advice = format!("give the --certs-dir of a user or, {}", settings::USE_NODE);
