@@ -55,35 +55,35 @@ Examples:
   raft-cli set name Bob --if-revision 17
   raft-cli set session/7 Alice --ttl 30
   raft-cli set picture --stdin < picture.png
-  raft-cli set offset -- --5          a value that begins with dashes";
+  raft-cli set offset -- --5         # a value that begins with dashes";
 
 const GET_EXAMPLES: &str = "\
 Examples:
   raft-cli get name
   raft-cli get name --revision 17
   raft-cli --raw get picture > picture.png
-  raft-cli --json get name            value and revisions
+  raft-cli --json get name           # value and revisions
   raft-cli --cluster db1:8001 get name --local";
 
 const DELETE_EXAMPLES: &str = "\
 Examples:
   raft-cli delete name
-  raft-cli delete user/ --prefix      all keys that start with user/, in one revision
-  raft-cli delete --all --dry-run     count every key, and delete none";
+  raft-cli delete user/ --prefix     # all keys that start with user/, in one revision
+  raft-cli delete --all --dry-run    # count every key, and delete none";
 
 const COMPACT_EXAMPLES: &str = "\
 Examples:
-  raft-cli compact                    keep only the current version of each key
+  raft-cli compact                   # keep only the current version of each key
   raft-cli compact 1700
 The cluster also compacts by itself; see --history-retention in raft-kv --help.";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
-  raft-cli list                       every key and its value, separated by a tab
+  raft-cli list                      # every key and its value, separated by a tab
   raft-cli list user/ --limit 10
-  raft-cli list app/ --folders        one level, as ls shows it
+  raft-cli list app/ --folders       # one level, as ls shows it
   raft-cli list --keys-only | wc -l
-  raft-cli --cluster db1:8001 list --local    works without a quorum
+  raft-cli --cluster db1:8001 list --local   # works without a quorum
 Tabs, line breaks, backslashes and bytes that are not UTF-8 print as \\t, \\n, \\r, \\\\ and \\xFF.
 The whole list shows the store at one revision.";
 
@@ -97,7 +97,7 @@ Exits with 0 if any node responds, even without a quorum. Scripts can check the 
 
 const TRANSFER_EXAMPLES: &str = "\
 Examples:
-  raft-cli transfer                   to the voter with the longest log
+  raft-cli transfer                  # to the voter with the longest log
   raft-cli transfer 2
 Writes are rejected during the transfer. They are retried automatically, except that clients of the
 raw WebSocket API must retry by themselves.";

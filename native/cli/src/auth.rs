@@ -23,9 +23,9 @@ const PASSWORD_BYTES_MAX: u64 = 4_096;
 
 pub(super) const USER_EXAMPLES: &str = "\
 Examples:
-  raft-cli user add ann                       asks for the password
+  raft-cli user add ann                      # asks for the password
   raft-cli user add ann --password-stdin < password.txt
-  raft-cli user add web --no-password         logs in by a client certificate for the name web
+  raft-cli user add web --no-password        # logs in by a client certificate for the name web
   raft-cli user grant-role ann reader
   raft-cli user show ann";
 
@@ -33,7 +33,7 @@ pub(super) const ROLE_EXAMPLES: &str = "\
 Examples:
   raft-cli role add reader
   raft-cli role grant reader read config/ --prefix
-  raft-cli role grant reader readwrite a m    the keys from a up to but excluding m
+  raft-cli role grant reader readwrite a m   # the keys from a up to but excluding m
   raft-cli role revoke reader config/ --prefix
   raft-cli role show reader";
 

@@ -29,7 +29,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli backup monday.backup
   raft-cli backup - | ssh vault 'cat > monday.backup'
-  raft-cli backup s3://backups/db             add one full backup to an archive
+  raft-cli backup s3://backups/db            # add one full backup to an archive
   raft-cli backup --follow s3://backups/db --recipient age1...
   raft-cli backup --follow file:///mnt/backups/db --retention 30d
 A backup shows the store at one revision, and includes every write acknowledged before the command

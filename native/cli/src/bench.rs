@@ -16,8 +16,8 @@ use std::time::Duration;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  raft-cli bench                            puts, 64 clients, 10 seconds
-  raft-cli bench get --clients 256          linearizable reads
+  raft-cli bench                           # puts, 64 clients, 10 seconds
+  raft-cli bench get --clients 256         # linearizable reads
   raft-cli bench mixed --value-bytes 4096 --seconds 30
   raft-cli --json bench put | jq .ops_per_second
 Writes keys named bench/0000000000, bench/0000000001, ... and does not delete them.

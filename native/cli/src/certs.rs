@@ -26,10 +26,10 @@ Examples:
   raft-cli certs init certs db1 db2 db3
   raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs
   raft-cli --cluster db1:8001 --certs-dir certs status
-  raft-cli certs client certs alice --out alice     a directory to hand to alice
-  raft-cli --certs-dir alice status                 it has her certificate and the addresses
-  raft-cli certs node certs db4 --out db4           a directory for a new node
-  raft-cli certs node certs                         renew node.crt for the same hosts
+  raft-cli certs client certs alice --out alice    # a directory to hand to alice
+  raft-cli --certs-dir alice status                # it has her certificate and the addresses
+  raft-cli certs node certs db4 --out db4          # a directory for a new node
+  raft-cli certs node certs                        # renew node.crt for the same hosts
 A node needs ca.crt, node.crt, node.key and any ca.crl, and reloads them when they change. Only this
 command needs ca.key, so keep that file off the nodes.";
 

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli events
-  raft-cli events --all               include commits
+  raft-cli events --all              # include commits
   raft-cli --json events | jq '.status.term // empty'
 Runs until Ctrl-C and also follows members that are added later. Each line shows the seconds since
 the start, the node, the event, and the relevant section of the Raft paper or thesis. Keys and

@@ -35,7 +35,7 @@ pub(super) async fn run(
         for row in &rows {
             match row {
                 Ok(folder) => {
-                    output.line(&json!({ "folder": key_as_json(folder) }), &escape(folder))?
+                    output.line(&json!({ "folder": key_as_json(folder) }), &escape(folder))?;
                 }
                 Err(item) => output.page(std::slice::from_ref(item))?,
             }

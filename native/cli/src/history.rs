@@ -26,7 +26,7 @@ use std::io::{self, Write as _};
 
 pub(super) const HISTORY_EXAMPLES: &str = "\
 Examples:
-  raft-cli history --deletes          one row for each delete, however many keys it took
+  raft-cli history --deletes         # one row for each delete, however many keys it took
   raft-cli history --by ann --time 2h
   raft-cli history name
   raft-cli history app/ --prefix --keys-only --limit 100

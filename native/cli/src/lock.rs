@@ -26,8 +26,8 @@ pub(super) const LOCK_EXAMPLES: &str = "\
 Examples:
   raft-cli lock backup -- ./backup.sh
   raft-cli lock deploy --ttl 60 -- sh -c './deploy --token $RAFT_FENCING_TOKEN'
-  raft-cli lock nightly --wait 0 --hold 5m -- ./job      from cron: runs on one of the hosts
-  raft-cli lock maintenance           hold the lock until Ctrl-C
+  raft-cli lock nightly --wait 0 --hold 5m -- ./job     # from cron: runs on one of the hosts
+  raft-cli lock maintenance          # hold the lock until Ctrl-C
 Waits for the lock, runs COMMAND, releases the lock, and exits with COMMAND's exit code. Signals are
 forwarded to COMMAND. The lock also excludes `etcdctl lock`. Exits with 4 if --wait has passed.
 If the lock is lost, or raft-cli is killed or frozen, COMMAND and its children get SIGTERM, and
@@ -37,7 +37,7 @@ for each new holder.";
 
 pub(super) const ELECT_EXAMPLES: &str = "\
 Examples:
-  raft-cli elect scheduler host-1     wait to be elected, then lead until Ctrl-C
+  raft-cli elect scheduler host-1    # wait to be elected, then lead until Ctrl-C
   raft-cli elect scheduler host-1 -- ./scheduler
   raft-cli elect scheduler --observe  print the value of each new leader
 An election is a lock whose holder publishes a value; see raft-cli lock --help. It is compatible

@@ -27,7 +27,7 @@ const CONNECT_RETRY: Duration = Duration::from_millis(100);
 pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli member list
-  raft-kv --id 4 --join localhost:8001 --listen localhost:8004      start the new node first
+  raft-kv --id 4 --join localhost:8001 --listen localhost:8004     # start the new node first
   raft-cli member add localhost:8004 --dry-run
   raft-cli member add localhost:8004
   raft-cli member replace 3 localhost:8004
@@ -37,9 +37,9 @@ becomes a voter automatically once it has caught up.";
 
 const ADD_EXAMPLES: &str = "\
 Examples:
-  raft-kv --id 4 --join localhost:8001 --listen localhost:8004      start the new node first
+  raft-kv --id 4 --join localhost:8001 --listen localhost:8004     # start the new node first
   raft-cli member add localhost:8004
-  raft-cli member add localhost:8004 --learner       replicates the log, never votes";
+  raft-cli member add localhost:8004 --learner      # replicates the log, never votes";
 
 const PROMOTE_EXAMPLES: &str = "\
 Examples:
@@ -52,13 +52,13 @@ Examples:
 
 const REPLACE_EXAMPLES: &str = "\
 Examples:
-  raft-kv --id 4 --join localhost:8001 --listen localhost:8004      start the new node first
+  raft-kv --id 4 --join localhost:8001 --listen localhost:8004     # start the new node first
   raft-cli member replace 3 localhost:8004";
 
 const UPDATE_EXAMPLES: &str = "\
 Examples:
   raft-cli member update 3 db3:9001
-  raft-kv --id 3 --join db1:8001 --listen db3:9001      then restart it there, with its data";
+  raft-kv --id 3 --join db1:8001 --listen db3:9001     # then restart it there, with its data";
 
 const LIST_EXAMPLES: &str = "\
 Examples:

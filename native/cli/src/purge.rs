@@ -21,7 +21,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli set db/password --stdin < new && raft-cli purge db/password
   raft-cli delete leaked/ --prefix && raft-cli purge leaked/ --prefix
-  raft-cli purge                      remove the whole history, of all keys
+  raft-cli purge                     # remove the whole history, of all keys
 Delete or replace the secret first: current values stay. With KEY, the history still shows who
 changed it and when, and other keys can still be read and undone. Without KEY, nothing that was
 changed before can be. Backups and archives are not changed.";

@@ -34,7 +34,7 @@ use std::path::PathBuf;
 
 pub(super) const UNDO_EXAMPLES: &str = "\
 Examples:
-  raft-cli history --deletes          find the revision
+  raft-cli history --deletes         # find the revision
   raft-cli undo 17
   raft-cli undo 210..245 --namespace shop
   raft-cli undo 30m..10m --by ann --match 'app/*' --dry-run

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  raft-kv demo                           a new cluster, whose data is deleted at the end
-  raft-kv demo --dir demo                keep the data, and continue with it the next time
+  raft-kv demo                          # a new cluster, whose data is deleted at the end
+  raft-kv demo --dir demo               # keep the data, and continue with it the next time
   raft-kv demo --ports 9001,9002,9003
 
 Each node is a process of its own. If you kill one, the demo prints the command that starts it

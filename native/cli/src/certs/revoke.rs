@@ -10,8 +10,8 @@ use std::path::Path;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  raft-cli certs revoke certs alice                     all that this directory has issued to alice
-  raft-cli certs revoke certs laptop/client.alice.crt   only this one
+  raft-cli certs revoke certs alice                    # all that this directory has issued to alice
+  raft-cli certs revoke certs laptop/client.alice.crt  # only this one
 Then copy certs/ca.crl to the --certs-dir of every node. Within 2 seconds, a node refuses those
 certificates and ends their connections, without a restart. A revocation cannot be taken back, but a
 user can get a new certificate.";
