@@ -407,14 +407,20 @@ fn certs_keeps_keys_private_and_never_replaces_a_ca() {
     cluster.use_tls();
     let (dir, out) = (cluster.certs_dir(), cluster.dir().join("db4"));
     let [dir_text, out_text] = [&dir, &out].map(|path| path.to_str().unwrap());
-    let before = contents(&dir);
+    // The directory gains only a record of each certificate that it issues.
+    let own_files = || {
+        let mut files = contents(&dir);
+        files.retain(|path, _| !path.starts_with(dir.join("issued")));
+        files
+    };
+    let before = own_files();
     let again = cluster.cli(["certs", "init", dir_text, "localhost"]);
     assert!(again.code == 2 && again.stderr.contains("never overwritten"), "{again:?}");
     ok(&cluster, &["certs", "node", dir_text, "db4", "10.0.0.4", "--out", out_text]);
     let renewed = ok(&cluster, &["certs", "node", dir_text, "--out", out_text]);
     assert!(renewed.contains("nodes at db4, 10.0.0.4, localhost, 127.0.0.1, ::1, "), "{renewed}");
     ok(&cluster, &["certs", "client", dir_text, "alice", "--out", out_text]);
-    assert!(contents(&dir) == before && !out.join("ca.key").exists());
+    assert!(own_files() == before && !out.join("ca.key").exists());
     let files = CertificatePaths::in_directory(&out).read_for_client().unwrap();
     assert!(files.own.unwrap().key.source.ends_with("client.alice.key"));
     for key in [dir.join("ca.key"), dir.join("node.key"), out.join("client.alice.key")] {
