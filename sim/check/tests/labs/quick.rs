@@ -54,3 +54,33 @@ fn unknown_names_are_asked_for() {
         assert!(output.status.code() == Some(2) && errors.contains(expected), "{errors}");
     }
 }
+
+/// Ctrl-C signals the whole group, and `kill` only the program itself. SIGTERM stands in for
+/// SIGINT, which a test that runs in the background would inherit as ignored.
+#[cfg(unix)]
+#[test]
+#[ignore = "needs Go"]
+fn interrupted_hunt_leaves_nothing_behind() {
+    use std::io::{BufRead as _, BufReader};
+    use std::os::unix::process::CommandExt as _;
+    use std::process::{Command, Stdio};
+
+    let lab = Lab::new("interrupt", "classic", &[]);
+    let temporary = lab.root().join("temporary files");
+    fs::create_dir(&temporary).unwrap();
+    for kill in ["kill -s TERM -- -$0", "kill -s KILL $0"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raft-check"));
+        command.args(["hunt", "--go", "src"]).current_dir(lab.root()).env("TMPDIR", &temporary);
+        let mut hunt = command.process_group(0).stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(hunt.stderr.take().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().starts_with("Testing")));
+        Command::new("sh").args(["-c", kill, &hunt.id().to_string()]).status().unwrap();
+        assert!(!hunt.wait().unwrap().success());
+        // The directory goes only after the last run has ended.
+        let is_clean = (0..1200).any(|_| {
+            std::thread::sleep(std::time::Duration::from_millis(50));
+            fs::read_dir(&temporary).unwrap().next().is_none()
+        });
+        assert!(is_clean, "{kill}");
+    }
+}

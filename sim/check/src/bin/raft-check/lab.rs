@@ -3,12 +3,10 @@
 use crate::options::Options;
 use crate::outcome::{self, Outcome};
 use crate::plan::Plan;
+use crate::work_dir::WorkDir;
 use serde_json::{Value, json};
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::path::{self, Path, PathBuf};
-use std::process::{self, Command, Stdio};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::process::Command;
+use std::{fs, io};
 
 /// The first version with `testing/synctest`.
 const GO_VERSION_MIN: [u32; 2] = [1, 25];
@@ -42,32 +40,14 @@ pub(crate) struct Lab<'a> {
     findings: Value,
 }
 
-/// A private temporary directory, which is removed at the end.
-struct WorkDir(PathBuf);
-
-impl WorkDir {
-    fn create() -> io::Result<Self> {
-        let nanoseconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let name = format!("raft-hunt-{}-{}", process::id(), nanoseconds.subsec_nanos());
-        let dir = path::absolute(std::env::temp_dir().join(name))?;
-        let mut builder = DirBuilder::new();
-        #[cfg(unix)]
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-        builder.create(&dir)?;
-        let work = Self(dir);
-        for (name, text) in SOURCES {
-            let file = work.0.join(name);
-            fs::create_dir_all(file.parent().unwrap_or(&work.0))?;
-            fs::write(file, text)?;
-        }
-        Ok(work)
+fn unpack_sources() -> io::Result<WorkDir> {
+    let work = WorkDir::create()?;
+    for (name, text) in SOURCES {
+        let file = work.path().join(name);
+        fs::create_dir_all(file.parent().unwrap_or(work.path()))?;
+        fs::write(file, text)?;
     }
-}
-
-impl Drop for WorkDir {
-    fn drop(&mut self) {
-        _ = fs::remove_dir_all(&self.0);
-    }
+    Ok(work)
 }
 
 impl<'a> Lab<'a> {
@@ -76,15 +56,16 @@ impl<'a> Lab<'a> {
         let dir = fs::canonicalize(dir)
             .map_err(|error| format!("cannot open {}: {error}", dir.display()))?;
         let dir = dir.parent().filter(|_| dir.is_file()).unwrap_or(&dir);
-        let work = WorkDir::create().map_err(|error| {
+        let work = unpack_sources().map_err(|error| {
             format!("cannot write to {}: {error}", std::env::temp_dir().display())
         })?;
-        check_go(&work.0)?;
-        let prepare = work.0.join("prepare/prepare");
-        let mut build = Command::new("go");
-        build.args(["build", "-ldflags=-s -w", "-o"]).arg(&prepare).args(["main.go", "rewrite.go"]);
-        succeed(build.current_dir(work.0.join("prepare")))?;
-        succeed(Command::new(prepare).arg(dir).arg(&work.0))?;
+        check_go(&work)?;
+        let prepare = work.path().join("prepare/prepare");
+        let mut build = work.command("go");
+        build.args(["build", "-race=false", "-ldflags=-s -w", "-o"]).arg(&prepare);
+        build.args(["main.go", "rewrite.go"]);
+        succeed(build.current_dir(work.path().join("prepare")))?;
+        succeed(work.command(prepare).arg(dir).arg(work.path()))?;
         Ok(Self { options, work, findings: json!({}) })
     }
 
@@ -129,8 +110,8 @@ impl<'a> Lab<'a> {
     /// The program limits its own time. It runs in the temporary directory, in case the lab writes
     /// files of its own.
     fn execute(&self, settings: &Value) -> Result<String, String> {
-        let mut command = Command::new(self.work.0.join("lab"));
-        command.current_dir(&self.work.0).stdin(Stdio::null()).envs([
+        let mut command = self.work.command(self.work.path().join("lab"));
+        command.envs([
             ("RAFT_HUNT", &*settings.to_string()),
             // A lab may have the kit, whose trace would mix with the simulator's.
             ("RAFT_TRACE", "0"),
@@ -154,10 +135,10 @@ impl<'a> Lab<'a> {
     }
 }
 
-fn check_go(dir: &Path) -> Result<(), String> {
+fn check_go(work: &WorkDir) -> Result<(), String> {
     let [major, minor] = GO_VERSION_MIN;
     let advice = format!("install Go {major}.{minor} or later from https://go.dev/dl/");
-    let output = Command::new("go").args(["env", "GOVERSION"]).current_dir(dir).output();
+    let output = work.command("go").args(["env", "GOVERSION"]).output();
     let output = output.map_err(|error| format!("cannot run `go`: {error}; {advice}"))?;
     let version = String::from_utf8_lossy(&output.stdout);
     let numbers = version.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse().ok());

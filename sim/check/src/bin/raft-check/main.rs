@@ -15,6 +15,7 @@ mod outcome;
 mod plan;
 mod search;
 mod shrink;
+mod work_dir;
 
 use std::process::ExitCode;
 
