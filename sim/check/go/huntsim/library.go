@@ -18,6 +18,16 @@ func Sleep(duration time.Duration) {
 	}
 }
 
+// Now stands for time.Now. While packages are being initialized, the simulated clock does not run
+// yet, and a generator that is seeded from the real one would keep the run from replaying.
+func Now() time.Time {
+	if world.began.IsZero() {
+		// The simulated clock begins in 2000.
+		return time.Date(2000, 1, 1, 0, 0, 0, -int(world.settings.Seed%1e9), time.UTC)
+	}
+	return time.Now()
+}
+
 // These add some nanoseconds, because Go fires the timers of one instant in a random order.
 
 func After(duration time.Duration) <-chan time.Time { return time.After(jittered(duration)) }

@@ -23,6 +23,9 @@ type rpc struct {
 	prev, entries, entryTerm         *field
 	numbers                          []namedField
 	hidden                           [2][]*field
+	isBare                           bool // a heartbeat of a lab that has a log
+	// What the student has to name before a call can be traced.
+	questions questionnaire
 }
 
 type namedField struct {
@@ -41,8 +44,10 @@ func handlersOf(raft reflect.Type) (handlers []reflect.Method) {
 	return handlers
 }
 
+var rpcKinds = []string{"RequestVote", "AppendEntries", "InstallSnapshot"}
+
 func kindOf(method string) string {
-	for _, kind := range []string{"RequestVote", "AppendEntries", "InstallSnapshot"} {
+	for _, kind := range rpcKinds {
 		if slices.Contains(world.settings.Names[kind], method) {
 			return kind
 		}
@@ -56,8 +61,9 @@ func kindOf(method string) string {
 	return method
 }
 
-func newRPC(method reflect.Method, questions *questionnaire) *rpc {
+func newRPC(method reflect.Method) *rpc {
 	r := &rpc{method: method, kind: kindOf(method.Name)}
+	questions, hasLog := &r.questions, world.settings.Lab.HasLog
 	argsName, replyName := pointee(method.Type.In(1)).Name(), pointee(method.Type.In(2)).Name()
 	args, reply := fieldsOf(method.Type.In(1)), fieldsOf(method.Type.In(2))
 	for side, fields := range [][]*field{args, reply} {
@@ -77,7 +83,13 @@ func newRPC(method reflect.Method, questions *questionnaire) *rpc {
 		r.preVote = find("preVote", only(args, isBool))
 	case "AppendEntries":
 		names = []string{"prevLogIndex", "prevLogTerm", "leaderCommit"}
-		if r.agrees = find("success", only(reply, isBool)); world.settings.Lab.HasLog {
+		// An RPC of its own for heartbeats may say nothing about the log. It then stands for a request
+		// without entries at index 0, which fits every log.
+		lacks := func(name string) bool { return find(name, only(args, isNumber)) == nil }
+		if hasLog && r.isHeartbeat() && lacks("prevLogIndex") && lacks("leaderCommit") {
+			hasLog, r.isBare = false, true
+		}
+		if r.agrees = find("success", only(reply, isBool)); hasLog {
 			r.agrees = questions.need("success", replyName, only(reply, isBool))
 			r.findEntries(argsName, args, questions)
 		}
@@ -88,7 +100,7 @@ func newRPC(method reflect.Method, questions *questionnaire) *rpc {
 	}
 	r.term = questions.need("term", argsName, only(args, isNumber))
 	r.replyTerm = find("term", only(reply, isNumber))
-	if world.settings.Lab.HasLog {
+	if hasLog {
 		for _, name := range names {
 			r.numbers = append(r.numbers, namedField{name, questions.need(name, argsName, only(args, isNumber))})
 		}
@@ -99,6 +111,10 @@ func newRPC(method reflect.Method, questions *questionnaire) *rpc {
 	return r
 }
 
+func (r *rpc) isHeartbeat() bool {
+	return strings.Contains(strings.ToLower(r.method.Name), "heartbeat")
+}
+
 func (r *rpc) findEntries(owner string, args []*field, questions *questionnaire) {
 	lists := only(args, isSliceOf(isEntry))
 	if len(lists) == 0 {
@@ -106,7 +122,7 @@ func (r *rpc) findEntries(owner string, args []*field, questions *questionnaire)
 	}
 	if len(lists) == 1 {
 		r.entries = lists[0]
-	} else if len(lists) > 1 || !strings.Contains(strings.ToLower(r.method.Name), "heartbeat") {
+	} else if len(lists) > 1 || !r.isHeartbeat() {
 		r.entries = questions.need("entries", owner, lists)
 	}
 	if r.entries != nil && !isNumber(r.entries.kind.Elem()) {
@@ -135,7 +151,9 @@ func (r *rpc) describeRequest(args reflect.Value) request {
 		}
 		line = strconv.AppendInt(append(line, `,"`+named.name+`":`...), int64(max(value, 0)), 10)
 	}
-	if r.prev != nil {
+	if r.isBare {
+		line = append(line, `,"prevLogIndex":0,"prevLogTerm":0,"leaderCommit":0,"entries":[]`...)
+	} else if r.prev != nil {
 		described.lastIndex = max(number(r.prev.in(args), 0)+shift, 0)
 		line = append(line, `,"entries":[`...)
 		for entries, position := r.entries.in(args), 0; entries.IsValid() && position < entries.Len(); position++ {
@@ -163,7 +181,7 @@ func (r *rpc) describeReply(to request, reply reflect.Value) (fields string, ter
 	switch {
 	case r.kind == "RequestVote" || r.kind == "PreVote":
 		fields += `,"voteGranted":` + strconv.FormatBool(agrees)
-	case r.prev != nil && agrees:
+	case (r.prev != nil || r.isBare) && agrees:
 		fields += `,"success":true,"matchIndex":` + strconv.Itoa(to.lastIndex)
 	case r.kind == "AppendEntries":
 		fields += `,"success":` + strconv.FormatBool(agrees)

@@ -17,7 +17,7 @@ import (
 var spellings = map[string][]string{
 	"currentTerm": {`cur(r|rent)?term`, `(my)?term(id|num|number)?`, `(cur(r|rent)?)?(epoch|view)`},
 	"votedFor":    {`voted?(for|to)(id)?`, `(my)?voted?`, `.*voted?for.*`},
-	"role":        {`role|state|status`, `.*(role|state|status|identity|mode)`, `(is|am)leader`},
+	"role":        {`role|state|status`, `.*(role|state|status|identity|mode)`, leaderFlag, leaderID},
 	"commitIndex": {`commit(t?ed)?(index|idx|id)`, `(last)?commit(t?ed)?(log)?(index|idx|length)?`},
 	"log":         {`logs?|(log)?entries`, `(log|entry)?terms`, `.*(log|entr).*`, `.*`},
 	"commands":    {`.*(command|cmd).*`, `.*`},
@@ -46,6 +46,12 @@ var spellings = map[string][]string{
 	"snapshotTerm":  {`.*(term|epoch).*`},
 }
 
+// A lab without a field for its role has a flag, or compares the leader's ID with its own.
+const (
+	leaderFlag = `(is|am)leader`
+	leaderID   = `(cur(r|rent)?)?leader(id|idx|index)?`
+)
+
 // otherNames can be given with --name too, but stand for constants and methods.
 var otherNames = []string{"follower", "candidate", "leader", "RequestVote", "AppendEntries", "InstallSnapshot"}
 
@@ -62,7 +68,11 @@ func (f *field) in(owner reflect.Value) reflect.Value {
 		return reflect.Value{}
 	}
 	for _, index := range f.Indexes {
-		if owner = reflect.Indirect(owner); !owner.IsValid() {
+		// gob also follows a pointer to a pointer.
+		for owner.Kind() == reflect.Pointer {
+			owner = owner.Elem()
+		}
+		if !owner.IsValid() {
 			break
 		}
 		owner = owner.Field(index)
@@ -108,7 +118,8 @@ func fieldsOf(owner reflect.Type) (fields []*field) {
 				if value, ok := child.kind.FieldByName("v"); ok {
 					fields = append(fields, &field{child.Path, append(child.Indexes, value.Index...), value.Type})
 				}
-			case (from == "" || strings.HasPrefix(from, path.Dir(simulatorPackage))) && !isCourseType(child.kind) &&
+			case (from == "" || strings.HasPrefix(from, path.Dir(simulatorPackage))) &&
+				(!isCourseType(child.kind) || isWrappedCommand(outer[0], child.kind)) &&
 				len(outer) < 3 && !slices.Contains(outer, child.kind):
 				visit(child, append(slices.Clone(outer), child.kind))
 			}
@@ -143,6 +154,12 @@ func isCourseType(kind reflect.Type) bool {
 	return slices.Contains([]string{"Persister", "ApplyMsg", "ClientEnd", "TracedPeer", "tracer"}, kind.Name())
 }
 
+// isWrappedCommand recognizes an ApplyMsg that a log entry has in place of its command.
+func isWrappedCommand(owner, member reflect.Type) bool {
+	_, isRaft := reflect.PointerTo(owner).MethodByName("GetState")
+	return member.Name() == "ApplyMsg" && !isRaft
+}
+
 // isEntry recognizes a log entry by its command.
 func isEntry(kind reflect.Type) bool {
 	hasCommand := slices.ContainsFunc(fieldsOf(kind), func(it *field) bool { return isCommand(it.kind) })
@@ -155,6 +172,15 @@ func only(fields []*field, fits func(reflect.Type) bool) []*field {
 
 func (f *field) name() string {
 	return f.Path[strings.LastIndex(f.Path, ".")+1:]
+}
+
+var patterns = map[string]*regexp.Regexp{}
+
+func (f *field) isSpelled(spelling string) bool {
+	if patterns[spelling] == nil {
+		patterns[spelling] = regexp.MustCompile("^(" + spelling + ")$")
+	}
+	return patterns[spelling].MatchString(plain(f.name()))
 }
 
 // plain leaves out the case and the punctuation of a name.
@@ -174,10 +200,9 @@ func find(variable string, fields []*field) *field {
 		}
 	}
 	for _, spelling := range spellings[variable] {
-		pattern := regexp.MustCompile("^(" + spelling + ")$")
 		var fitting []*field
 		for _, candidate := range fields {
-			if pattern.MatchString(plain(candidate.name())) {
+			if candidate.isSpelled(spelling) {
 				fitting = append(fitting, candidate)
 			}
 		}
@@ -260,8 +285,9 @@ func checkNames(raft reflect.Type) {
 			refuse("expected one of these before `=` in --name, not '%s': %s", variable, strings.Join(variables, ", "))
 		}
 		for _, name := range names {
-			if _, isConstant := world.constants[name]; !known[name] && !isConstant {
-				refuse("the lab has no field, constant or handler '%s'; correct --name %s=%s", name, variable, name)
+			// A role may also be given by its value, which findRoles checks.
+			if !known[name] && !slices.Contains(roleNames, variable) {
+				refuse("the lab has no field or handler '%s'; correct --name %s=%s", name, variable, name)
 			}
 		}
 	}

@@ -6,6 +6,7 @@ package huntsim
 // false some time after either message is lost.
 
 import (
+	"bytes"
 	"reflect"
 	"strconv"
 	"strings"
@@ -53,6 +54,7 @@ func Call(end any, method string, args, reply any) bool {
 	if c.rpc == nil || !strings.HasPrefix(method, world.raft.Elem().Name()+".") {
 		failAt(place, "%s calls %s, but there is no such handler", task.subject(), method)
 	}
+	c.rpc.questions.refuseIfOpen()
 	if world.calls++; world.calls > callsMax {
 		failAt(place, "The nodes send without a pause: %d calls in %s, the last", callsMax, elapsed())
 	}
@@ -68,8 +70,15 @@ func Call(end any, method string, args, reply any) bool {
 	if chance(world.faults.repeatPercent) {
 		c.send(sent, false)
 	}
+	// labrpc copies the request only when its goroutine gets to it, which may take any time.
+	entries := memory(c.rpc.entries.in(sent))
+	entriesAtFirst := bytes.Clone(entries)
 	task.park()
 	task.work, task.isBusy = 0, false
+	if !bytes.Equal(entries, entriesAtFirst) {
+		failAt(place, "%s overwrites the entries of a request during its call, which is a data race; "+
+			"copy them out of the log under the lock before the call", task.subject())
+	}
 	if !c.reply.IsValid() {
 		return false
 	}
@@ -77,7 +86,7 @@ func Call(end any, method string, args, reply any) bool {
 	fields, term, _ := c.rpc.describeReply(c.request, reflect.ValueOf(reply))
 	task.pendingReceipt = `,"from":` + strconv.Itoa(c.to) + fields
 	// A reply may be counted without the lock. Only a higher term can wait for it.
-	if term <= c.request.term || task.locks > 0 {
+	if term <= c.request.term || task.holdsMainLock() {
 		task.writeReceipt()
 	}
 	return true

@@ -5,6 +5,8 @@ package huntsim
 // A node from its start to its crash, and the service above it.
 
 import (
+	"bytes"
+	"encoding/gob"
 	"fmt"
 	"reflect"
 	"slices"
@@ -38,8 +40,6 @@ type node struct {
 	applied int
 }
 
-const snapshotFormat = "the service's state up to entry %d."
-
 // start runs Make on what the node's previous run has saved.
 func start(id int) {
 	makeType := world.make.Type()
@@ -58,6 +58,8 @@ func start(id int) {
 	applyCh := reflect.MakeChan(reflect.ChanOf(reflect.BothDir, makeType.In(3).Elem()), 0)
 	n.write("start", "", "")
 	n.ask("Make", func() {
+		// Nodes that seed their generators from the clock must not all read the same time.
+		Current().sleep(0)
 		saved := n.disk.ReadSnapshot()
 		raft := world.make.Call([]reflect.Value{peers, reflect.ValueOf(id), reflect.ValueOf(n.disk), applyCh})[0]
 		if raft.Kind() == reflect.Interface {
@@ -194,8 +196,18 @@ func (n *node) apply(index, command int) {
 
 func (n *node) takeSnapshot(index int) {
 	if raft, ok := n.raft.Interface().(interface{ Snapshot(int, []byte) }); ok {
-		raft.Snapshot(index, fmt.Appendf(nil, snapshotFormat, index))
+		raft.Snapshot(index, snapshotUpTo(index))
 	}
+}
+
+// snapshotUpTo returns an index and a list of commands, as the course's tester does, because some
+// labs decode it.
+func snapshotUpTo(index int) []byte {
+	var snapshot bytes.Buffer
+	encoder := gob.NewEncoder(&snapshot)
+	encoder.Encode(index)
+	encoder.Encode([]any{})
+	return snapshot.Bytes()
 }
 
 func (n *node) offerSnapshot(message reflect.Value) {
@@ -210,7 +222,7 @@ func (n *node) offerSnapshot(message reflect.Value) {
 // restore loads a snapshot that is said to end at `claimed`, or -1 if nothing is said.
 func (n *node) restore(snapshot []byte, claimed int) {
 	var index int
-	if _, err := fmt.Sscanf(string(snapshot), snapshotFormat, &index); err != nil {
+	if gob.NewDecoder(bytes.NewReader(snapshot)).Decode(&index) != nil || !bytes.HasPrefix(snapshot, snapshotUpTo(index)) {
 		fail("Node %d gave its service a snapshot of %d bytes, which no service has made", n.id, len(snapshot))
 	} else if claimed >= 0 && claimed != index {
 		fail("Node %d gave its service the snapshot up to entry %d, but with SnapshotIndex %d", n.id, index, claimed)
@@ -219,10 +231,16 @@ func (n *node) restore(snapshot []byte, claimed int) {
 	n.applied = index
 }
 
-// failIfBlocked reports a lock that has been held for `limit`.
+// isHinderedBy reports whether a lock keeps the node from working. A goroutine may hold one of its
+// own for ever, such as that of its sync.Cond.
+func (n *node) isHinderedBy(held hold) bool {
+	return held.lock == n.lock || len(held.lock.waiting) > 0
+}
+
+// failIfBlocked reports a lock that has been held for `limit` without any fault.
 func (n *node) failIfBlocked(limit time.Duration) {
 	for _, held := range n.holds {
-		if !n.isUp || time.Since(held.since) < limit {
+		if !n.isUp || !n.isHinderedBy(held) || min(time.Since(held.since), time.Since(world.faultsEnded)) < limit {
 			continue
 		}
 		holder, lockedAt := held.task, held.lockedAt.place()

@@ -73,6 +73,7 @@ func probe() {
 	startAll()
 	leader := awaitLeader()
 	found.HasPersistence = leader.disk.RaftStateSize() > 0
+	leader.checkRole()
 	// A lab that fails within Start has begun to write it.
 	found.HasLog = true
 	var questions questionnaire
@@ -93,6 +94,30 @@ func probe() {
 		found.FirstIndex = leader.firstIndex()
 		leader.probeSnapshots()
 	}
+}
+
+// checkRole compares the role that the hunt reads from a leader with the answer of GetState. A
+// string that it does not know, or the wrong field, would make it accuse correct code.
+func (n *node) checkRole() {
+	l := &world.layout
+	var questions questionnaire
+	// The seeds ask for all missing names at once.
+	if findLayout(n.raft.Type(), false, &questions); len(questions) > 0 {
+		return
+	}
+	n.ask("GetState", func() {
+		before := l.roleOf(n)
+		_, isLeader := n.raft.Interface().(interface{ GetState() (int, bool) }).GetState()
+		if !isLeader || before == "leader" || l.roleOf(n) == "leader" {
+			return
+		}
+		questions.ask("--name role=FIELD  if " + l.role.Path + " is not the field of Raft with the role, or else")
+		for _, role := range roleNames[1:] {
+			questions.askForRole(role)
+		}
+		questions.refuseIfOpen()
+	})
+	within(time.Second, func() bool { return len(n.asking) == 0 })
 }
 
 // firstIndex returns the index of the log's first element, from where the last command is.

@@ -62,10 +62,11 @@ type cluster struct {
 	layout layout
 	rpcs   map[string]*rpc
 
-	nodes   []*node
-	links   map[any]link
-	faults  faults
-	network *rand.Rand
+	nodes       []*node
+	links       map[any]link
+	faults      faults
+	faultsEnded time.Time
+	network     *rand.Rand
 
 	calls, commands, applies, elections int
 	// The index at which each command has been applied.
@@ -74,12 +75,17 @@ type cluster struct {
 
 var world cluster
 
+// The lab's own initialization, which follows this one, already depends on the seed.
+func init() {
+	if err := json.Unmarshal([]byte(os.Getenv("RAFT_HUNT")), &world.settings); err != nil {
+		log.Fatal("RAFT_HUNT: ", err)
+	}
+	oldrand.Seed(int64(world.settings.Seed))
+}
+
 // Run is the only test of the lab's package. It does not return.
 func Run(t *testing.T, makeRaft any, constants map[string]any) {
 	w := &world
-	if err := json.Unmarshal([]byte(os.Getenv("RAFT_HUNT")), &w.settings); err != nil {
-		t.Fatal(err)
-	}
 	w.isProbe, w.name = w.settings.Probe, fmt.Sprint("Seed", w.settings.Seed)
 	w.make, w.constants = reflect.ValueOf(makeRaft), constants
 	w.links, w.indexes, w.rpcs = map[any]link{}, map[int]int{}, map[string]*rpc{}
@@ -131,23 +137,25 @@ func (w *cluster) learn(raft reflect.Type) {
 	checkNames(raft)
 	var questions questionnaire
 	w.layout = findLayout(raft, w.settings.Lab.HasLog, &questions)
-	kinds := map[string]bool{}
+	// A helper can look like a handler, and a handler that the lab does not use yet may lack fields.
+	// So only the clearest of each kind is asked about now, and the others once they are called.
+	clearest := map[string]*rpc{}
 	for _, method := range handlersOf(raft) {
-		// A handler that the lab does not use yet may lack fields.
-		var open questionnaire
-		handler := newRPC(method, &open)
-		isNeeded := handler.kind != "InstallSnapshot" || w.settings.Lab.HasSnapshots
-		if len(open) == 0 || isNeeded {
-			w.rpcs[method.Name], kinds[handler.kind] = handler, true
-		}
-		for _, question := range open {
-			if isNeeded {
-				questions.ask(question)
-			}
+		handler := newRPC(method)
+		w.rpcs[method.Name] = handler
+		if known := clearest[handler.kind]; known == nil || len(handler.questions) < len(known.questions) {
+			clearest[handler.kind] = handler
 		}
 	}
-	for _, kind := range []string{"RequestVote", "AppendEntries"} {
-		if !kinds[kind] && (kind == "RequestVote" || w.settings.Lab.HasLog) {
+	isNeeded := []bool{true, w.settings.Lab.HasLog, w.settings.Lab.HasSnapshots}
+	for position, kind := range rpcKinds {
+		switch handler := clearest[kind]; {
+		case !isNeeded[position]:
+		case handler != nil:
+			for _, question := range handler.questions {
+				questions.ask(question)
+			}
+		case kind != "InstallSnapshot":
 			questions.ask("--name " + kind + "=METHOD  for the handler of this RPC")
 		}
 	}
@@ -202,6 +210,7 @@ func direct(planner *rand.Rand) {
 		}
 	}
 	world.faults = faults{isOver: true, snapshotInterval: world.faults.snapshotInterval}
+	world.faultsEnded = time.Now()
 	fmt.Fprintf(output, "hunt step end: %7s  From here on, all nodes are up and nothing goes wrong.\n", elapsed())
 	startAll()
 	if settings.Lab.HasLog {
@@ -216,8 +225,8 @@ func direct(planner *rand.Rand) {
 	}
 	// A node may be stuck although the others have made progress.
 	for _, n := range world.nodes {
-		if len(n.holds) > 0 {
-			within(lockTimeMax, func() bool { return len(n.holds) == 0 })
+		if isFree := func() bool { return !slices.ContainsFunc(n.holds, n.isHinderedBy) }; !isFree() {
+			within(lockTimeMax, isFree)
 			n.failIfBlocked(lockTimeMax)
 		}
 	}

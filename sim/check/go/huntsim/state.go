@@ -23,6 +23,8 @@ type layout struct {
 	log, commands, entryTerm, entryCommand *field
 	// The role for each value of a field that is a number or a string.
 	roles map[string]string
+	// Whether the field is instead a flag for the leader, or the leader's ID.
+	hasLeaderFlag, hasLeaderID bool
 }
 
 func findLayout(raft reflect.Type, hasLog bool, questions *questionnaire) (l layout) {
@@ -36,7 +38,13 @@ func findLayout(raft reflect.Type, hasLog bool, questions *questionnaire) (l lay
 	l.role = questions.need("role", "Raft", only(fields, func(kind reflect.Type) bool {
 		return isNumber(kind) || isBool(kind) || kind.Kind() == reflect.String
 	}))
-	if l.role != nil && !isBool(l.role.kind) {
+	switch {
+	case l.role == nil:
+	case isBool(l.role.kind) || l.role.isSpelled(leaderFlag):
+		l.hasLeaderFlag = true
+	case isNumber(l.role.kind) && l.role.isSpelled(leaderID):
+		l.hasLeaderID = true
+	default:
 		l.roles = findRoles(l.role.kind, questions)
 	}
 	if !hasLog {
@@ -90,13 +98,20 @@ func findRoles(kind reflect.Type, questions *questionnaire) map[string]string {
 	roles := map[string]string{}
 	for _, role := range roleNames {
 		name := append(slices.Clone(world.settings.Names[role]), names[role])[0]
+		_, err := strconv.Atoi(name)
 		if value, isConstant := world.constants[name]; isConstant {
 			roles[roleKey(reflect.ValueOf(value))] = role
+		} else if name != "" && (isString || err == nil) {
+			roles[name] = role
 		} else if !isString && role != "precandidate" {
-			questions.ask("--name " + role + "=CONSTANT  for the constant that stands for this role")
+			questions.askForRole(role)
 		}
 	}
 	return roles
+}
+
+func (q *questionnaire) askForRole(role string) {
+	q.ask("--name " + role + "=VALUE  for the constant, number or string that stands for this role")
 }
 
 // roleIn returns the role that a name or a value spells, or "".
@@ -117,10 +132,10 @@ func roleKey(value reflect.Value) string {
 	return strconv.Itoa(number(value, -1))
 }
 
-func (l *layout) roleOf(raft reflect.Value) string {
-	value := l.role.in(raft)
-	if value.Kind() == reflect.Bool {
-		if value.Bool() {
+func (l *layout) roleOf(n *node) string {
+	value := l.role.in(n.raft)
+	if l.hasLeaderFlag || l.hasLeaderID {
+		if (l.hasLeaderFlag && value.IsValid() && !value.IsZero()) || (l.hasLeaderID && number(value, -1) == n.id) {
 			return "leader"
 		}
 		return "follower"
@@ -189,8 +204,12 @@ type view struct {
 
 func (n *node) scalars() scalars {
 	l, found := &world.layout, &world.settings.Lab
-	now := scalars{term: number(l.term.in(n.raft), 0), vote: number(l.vote.in(n.raft), -1), role: l.roleOf(n.raft),
+	now := scalars{term: number(l.term.in(n.raft), 0), vote: number(l.vote.in(n.raft), -1), role: l.roleOf(n),
 		commit: number(l.commit.in(n.raft), 0) + found.Shift}
+	// Any number that is no node's stands for no vote.
+	if now.vote < 0 || now.vote >= len(world.nodes) {
+		now.vote = -1
+	}
 	if found.HasSnapshots && l.log != nil {
 		now.base = max(found.SnapshotIndex.read(n.raft)+found.SnapshotShift, 0)
 		now.baseTerm = found.SnapshotTerm.read(n.raft)
@@ -217,6 +236,10 @@ func (n *node) observe(unlocker *Task) {
 	}
 	if !isChanged && !seen.hasReceived {
 		return
+	}
+	// A handler may change the state under another lock than the main one.
+	if isChanged && unlocker != nil {
+		unlocker.writeReceipt()
 	}
 	line := fmt.Appendf(nil, `,"term":%d,"role":"%s"`, now.term, now.role)
 	if l.vote != nil {

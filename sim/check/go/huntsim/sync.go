@@ -97,9 +97,19 @@ func (m *RWMutex) try(isShared bool) bool {
 	if task := Current(); task != nil && task.node != nil {
 		task.locks++
 		task.node.holds = append(task.node.holds, hold{m, task, isShared, time.Now(), nearCallers()})
-		task.writeReceipt()
+		if task.holdsMainLock() {
+			task.writeReceipt()
+		}
 	}
 	return true
+}
+
+// holdsMainLock reports whether the task can use its node's state. Any lock counts if the main one
+// is unknown.
+func (t *Task) holdsMainLock() bool {
+	return slices.ContainsFunc(t.node.holds, func(it hold) bool {
+		return it.task == t && (it.lock == t.node.lock || t.node.lock == nil)
+	})
 }
 
 func (m *RWMutex) release(isShared bool) {

@@ -71,8 +71,9 @@ func findLab(dir string) (string, error) {
 	return "", fmt.Errorf("there are no Go files in %s; name the directory that has raft.go", dir)
 }
 
-func runGo(dir string, arguments ...string) ([]byte, error) {
-	command := exec.Command("go", arguments...)
+// runGo overrides a -race in the student's GOFLAGS, which would need a C compiler.
+func runGo(dir, subcommand string, arguments ...string) ([]byte, error) {
+	command := exec.Command("go", append([]string{subcommand, "-race=false"}, arguments...)...)
 	command.Dir = dir
 	output, err := command.Output()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {

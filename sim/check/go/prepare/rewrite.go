@@ -39,7 +39,7 @@ var (
 	}
 	simulatedFunctions = map[string]string{
 		"sync": "NewCond",
-		"time": "Sleep After AfterFunc NewTimer NewTicker Tick",
+		"time": "Now Sleep After AfterFunc NewTimer NewTicker Tick",
 		"fmt":  "Print Printf Println",
 		"log":  "Fatal Fatalf Fatalln",
 		"os":   "Exit",
@@ -180,7 +180,12 @@ func (f *source) edit(node ast.Node, parents []ast.Node) func() {
 		if node.Op == token.ARROW {
 			return f.editReceive(node, parents)
 		}
+	case *ast.DeferStmt:
+		return f.skipAnnotation(node, node.Call)
 	case *ast.GoStmt:
+		if closer := f.skipAnnotation(node, node.Call); closer != nil {
+			return closer
+		}
 		name, ok := node.Call.Fun.(*ast.Ident)
 		if !ok || !hasWord("close panic print println delete copy", name.Name) {
 			f.insert(node.Call.Pos(), "huntsim.Spawn(")
@@ -245,16 +250,20 @@ func (f *source) editCall(statement *ast.ExprStmt, parents []ast.Node) func() {
 		return nil
 	}
 	method, ok := call.Fun.(*ast.SelectorExpr)
-	switch {
-	case !ok:
-	case hasWord("Save SaveRaftState SaveStateAndSnapshot", method.Sel.Name):
+	if ok && hasWord("Save SaveRaftState SaveStateAndSnapshot", method.Sel.Name) {
 		return func() { f.insert(statement.End(), ";huntTask.Saved()") }
-	case path.Base(f.packageOf(method)) == "tester1" && strings.Contains(method.Sel.Name, "Annotat"):
-		// Annotations need the course's tester, which does not run.
-		f.insert(statement.Pos(), "if false {")
-		return func() { f.insert(statement.End(), "}") }
 	}
-	return nil
+	return f.skipAnnotation(statement, call)
+}
+
+// skipAnnotation disables a statement that annotates, because the course's tester does not run.
+func (f *source) skipAnnotation(statement ast.Stmt, call *ast.CallExpr) func() {
+	function, ok := call.Fun.(*ast.SelectorExpr)
+	if !ok || path.Base(f.packageOf(function)) != "tester1" || !strings.Contains(function.Sel.Name, "Annotat") {
+		return nil
+	}
+	f.insert(statement.Pos(), "if false {")
+	return func() { f.insert(statement.End(), "}") }
 }
 
 // packageOf returns the path of the package that qualifies a name, or "".

@@ -22,9 +22,15 @@ pub(crate) struct Edit {
     pub lab: String,
     /// The title of its part of the file.
     pub part: String,
-    /// Any of these must be in the report.
+    /// Any of these must be in the report. For a correct lab, the options that the hunt needs.
     pub expected: Vec<String>,
-    replacements: Vec<(String, String)>,
+    replacements: Vec<Replacement>,
+}
+
+struct Replacement {
+    old: String,
+    new: String,
+    is_repeated: bool,
 }
 
 fn read(path: &str) -> String {
@@ -42,10 +48,12 @@ pub(crate) fn edits() -> Vec<Edit> {
             let [name, lab, expected] = [(); 3].map(|()| words.next().unwrap_or_default());
             let expected = expected.split('|').map(str::to_owned).collect();
             edits.push(Edit { name, lab, part: part.to_owned(), expected, ..Edit::default() });
-        } else if let Some(old) = line.strip_prefix("- ") {
-            edits.last_mut().unwrap().replacements.push((old.replace("\\n", "\n"), String::new()));
+        } else if let Some(old) = line.strip_prefix("- ").or(line.strip_prefix("* ")) {
+            let (old, is_repeated) = (old.replace("\\n", "\n"), line.starts_with('*'));
+            let replacement = Replacement { old, new: String::new(), is_repeated };
+            edits.last_mut().unwrap().replacements.push(replacement);
         } else if let Some(added) = line.strip_prefix('+') {
-            let (_, new) = edits.last_mut().unwrap().replacements.last_mut().unwrap();
+            let new = &mut edits.last_mut().unwrap().replacements.last_mut().unwrap().new;
             *new += if new.is_empty() { "" } else { "\n" };
             *new += added.trim_start();
         }
@@ -111,7 +119,8 @@ impl Lab {
     pub(crate) fn raft_check(&self, options: &str) -> Output {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raft-check"));
         command.args(["hunt", "--go", "src"]).args(options.split_whitespace());
-        command.current_dir(self.root()).output().unwrap()
+        // The course recommends the race detector, so some students have it on for everything.
+        command.env("GOFLAGS", "-race").current_dir(self.root()).output().unwrap()
     }
 
     /// Runs the hunt with the names that this lab needs, and returns its report.
@@ -144,8 +153,9 @@ fn edited(style: &str, edit_names: &[&str]) -> String {
     let edits = edits();
     for name in edit_names {
         let edit = edits.iter().find(|edit| edit.name == *name && edit.lab == style).expect(name);
-        for (old, new) in &edit.replacements {
-            assert_eq!(source.matches(old).count(), 1, "{name}: {old}");
+        for Replacement { old, new, is_repeated } in &edit.replacements {
+            let count = source.matches(old).count();
+            assert!(count == 1 || (count > 1 && *is_repeated), "{name} has {count} of {old}");
             source = source.replace(old, new);
         }
     }

@@ -51,6 +51,25 @@ fn correct_labs_get_no_finding() {
 
 #[test]
 #[ignore = "needs Go"]
+fn correct_labs_with_other_habits_get_no_finding() {
+    let mut accused = Vec::new();
+    for edit in edits().iter().filter(|edit| edit.part.starts_with("Correct labs")) {
+        let lab = Lab::new("habit", &edit.lab, &[&edit.name]);
+        let options = &edit.expected[0];
+        let report = lab.hunt(&format!("--for 3s {options}"));
+        let is_clean = report["verdict"] == "ok" && report["hunt"]["seed"].is_null();
+        let is_whole = report["hunt"]["tested"].as_array().is_some_and(|parts| parts.len() == 4);
+        let replays = || lab.hunt(&format!("--seed 1 {options}"))["hunt"]["replays"] == true;
+        if !(is_clean && is_whole && replays()) {
+            println!("{}: {report}", edit.name);
+            accused.push(edit.name.clone());
+        }
+    }
+    assert_eq!(accused, [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Go"]
 fn lab_is_tested_for_what_it_has_so_far() {
     for (edit, parts) in [
         ("only-elections", json!(["elections"])),

@@ -47,12 +47,20 @@ fn unknown_names_are_asked_for() {
     let lab = Lab::new("names", "renamed", &[]);
     for (options, expected) in [
         ("", "--name votedFor=FIELD  for a field of Raft, one of: epoch, ballot"),
-        ("--name votedFor=bullot", "no field, constant or handler 'bullot'"),
+        ("--name votedFor=bullot", "no field or handler 'bullot'"),
     ] {
         let output = lab.raft_check(options);
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && errors.contains(expected), "{errors}");
     }
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn roles_that_contradict_get_state_are_asked_for() {
+    let output = Lab::new("roles", "classic", &["abbreviates-its-roles"]).raft_check("");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(2) && errors.contains("--name leader=VALUE"), "{errors}");
 }
 
 /// Ctrl-C signals the whole group, and `kill` only the program itself. SIGTERM stands in for

@@ -85,7 +85,10 @@ pub(crate) fn file_name(seed: u64) -> String {
 /// The last line of a run that Go's runtime has ended, for example after a stack overflow.
 pub(crate) fn crash_line(errors: &str, status: &str) -> String {
     let is_cause = |line: &&str| line.starts_with("fatal error: ") || line.starts_with("panic: ");
-    let cause = errors.lines().find(is_cause).unwrap_or(status);
+    // The `Fatal` of a logger of the lab's own prints its message, and exits.
+    let last_words = errors.lines().last().map(|line| format!(", after it has printed: {line}"));
+    let exit = format!("{status}{}", last_words.unwrap_or_default());
+    let cause = errors.lines().find(is_cause).unwrap_or(&exit);
     let is_foreign = |path: &str| {
         ["/huntsim", "/src/runtime/", "/src/reflect/", "/src/testing/", "/src/internal/"]
             .iter()
@@ -109,5 +112,11 @@ mod tests {
         let expected = "Fatal: The program crashes: fatal error: stack overflow, at raft.go:42\n";
         assert_eq!(crash_line(errors, "exit status: 2"), expected);
         assert_eq!(crash_line("", "signal: 9"), "Fatal: The program crashes: signal: 9\n");
+    }
+
+    #[test]
+    fn exit_is_explained_by_the_last_printed_line() {
+        let line = crash_line("voted\ncannot decode\n", "exit status: 1");
+        assert!(line.ends_with("exit status: 1, after it has printed: cannot decode\n"), "{line}");
     }
 }
