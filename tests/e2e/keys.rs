@@ -27,6 +27,7 @@ fn key_browser_pages_edits_and_survives_its_node(page: &Page) {
 
     browse(page);
     edit_with_a_conflict(page, &cluster);
+    edit_text_with_crlf(page, &cluster);
     delete(page, &cluster);
     show_an_election(page, &cluster);
 
@@ -72,13 +73,33 @@ fn edit_with_a_conflict(page: &Page, cluster: &Cluster) {
     expect(page, "#editor-message", "The stored value is JSON");
     click(page, "#keys dialog", "Save anyway");
     expect(page, "#editor-message", "Conflict");
+    expect(page, "#editor-preview ins", "theirs");
     assert_eq!(run(cluster, "get app/config"), "theirs");
     page.assert_accessible("a conflict");
 
+    page.browser.keys(ESCAPE);
+    click(page, "#keys-status", "Continue editing");
+    page.browser.wait_for("#keys dialog[open]", TIMEOUT);
+    click(page, "#keys dialog", "Save");
+    click(page, "#keys dialog", "Save anyway");
     click(page, "#keys dialog", "Continue from revision");
     click(page, "#keys dialog", "Save");
     expect(page, ".key-detail pre", "mine");
     assert_eq!(run(cluster, "get app/config"), "mine");
+}
+
+/// Only a browser shows what a text area does to a value.
+fn edit_text_with_crlf(page: &Page, cluster: &Cluster) {
+    run(cluster, "set app/config \u{feff}می\u{200c}خواهم\r\nb\nc\r\nd");
+    expect(page, ".key-detail pre", "می\u{200c}خواهم");
+    click(page, ".key-detail", "Edit");
+    page.browser.wait_for("#keys dialog[open]", TIMEOUT);
+    page.browser.script("document.querySelector('#editor-value').value += '!'; return ''");
+    click(page, "#keys dialog", "Save");
+    expect(page, ".key-detail pre", "d!");
+    assert_eq!(run(cluster, "--raw get app/config"), "\u{feff}می\u{200c}خواهم\r\nb\nc\r\nd!");
+    run(cluster, "set app/config mine");
+    expect(page, ".key-detail pre", "mine");
 }
 
 fn delete(page: &Page, cluster: &Cluster) {
@@ -200,6 +221,7 @@ fn key_browser_obeys_the_permissions_of_a_login(page: &Page) {
     click(page, "#keys dialog", "Save");
     expect(page, "#editor-message", "Permission denied");
     click(page, "#keys dialog", "Cancel");
+    click(page, "#keys-status", "Discard");
 
     click(page, "#account", "Log out");
     browser.wait_for("#login:not([hidden])", TIMEOUT);

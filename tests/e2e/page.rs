@@ -2,7 +2,6 @@
 
 use crate::axe;
 use crate::browser::Browser;
-use std::env;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

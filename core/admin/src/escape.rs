@@ -5,6 +5,9 @@ use raft_kv_protocol::text::escape;
 /// How much of a key or value a label shows.
 const LABEL_BYTES_MAX: usize = 200;
 
+/// The most tags that name the region of an emoji flag, with the one that ends them.
+const FLAG_TAGS_MAX: u8 = 8;
+
 /// Whether `c` is a control, bidirectional, zero-width or unusual space character.
 fn is_hidden(c: char) -> bool {
     c.is_control()
@@ -28,6 +31,29 @@ fn hidden_in_order() -> impl FnMut(char) -> bool {
 fn escaped_in_text() -> impl FnMut(char) -> bool {
     let mut is_hidden = hidden_in_order();
     move |c| is_hidden(c) && !matches!(c, '\n' | '\t')
+}
+
+/// Like [`escaped_in_text`], but it also lets pass what typography puts after a visible character
+/// beyond ASCII: spaces, word boundaries, direction marks, variants, and the tags of a flag.
+fn escaped_in_prose() -> impl FnMut(char) -> bool {
+    let (mut is_escaped, mut previous, mut tags_left) = (escaped_in_text(), ' ', 0_u8);
+    move |c| {
+        let is_typography = !previous.is_ascii()
+            && !is_hidden(previous)
+            && matches!(
+                u32::from(c),
+                0xa0 | 0x34f | 0x61c | 0x180e | 0x200b | 0x200e | 0x200f | 0x202f | 0x3000 | 0xe0100
+                    ..=0xe01ef
+            );
+        let is_flag = tags_left > 0 && matches!(u32::from(c), 0xe0020..=0xe007f);
+        tags_left = match c {
+            '🏴' => FLAG_TAGS_MAX,
+            _ if is_flag => tags_left - 1,
+            _ => 0,
+        };
+        previous = c;
+        is_escaped(c) && !is_typography && !is_flag
+    }
 }
 
 /// A whole key on one line. [`parse_key`] reverses this.
@@ -77,15 +103,27 @@ pub fn text(bytes: &[u8]) -> String {
     escape(bytes, escaped_in_text())
 }
 
+/// As [`text`], for a value that is read as a whole, in whatever script.
+pub fn prose(bytes: &[u8]) -> String {
+    escape(bytes, escaped_in_prose())
+}
+
+/// Whether [`prose`] escapes anything but the line ends of `text`.
+pub fn has_invisible(text: &str) -> bool {
+    text.lines().any(|line| line.chars().any(escaped_in_prose()))
+}
+
 /// The start of a value.
 pub fn preview(bytes: &[u8]) -> String {
     let end = char_start(bytes, LABEL_BYTES_MAX);
     text(&bytes[..end]) + if end < bytes.len() { "…" } else { "" }
 }
 
-/// The value as a string, if a text area would show all of it and return it unchanged.
+/// The value as a string, if a text area would return it unchanged apart from its
+/// [line ends](crate::value::line_ends).
 pub fn editable_text(bytes: &[u8]) -> Option<&str> {
-    str::from_utf8(bytes).ok().filter(|text| !text.chars().any(escaped_in_text()))
+    let has_control = |line: &str| line.chars().any(|c| c.is_control() && c != '\t');
+    str::from_utf8(bytes).ok().filter(|text| !text.lines().any(has_control))
 }
 
 /// The start of the UTF-8 character at `index`, or the length if `index` is beyond it.
@@ -165,6 +203,24 @@ mod tests {
             assert_eq!(key(word.as_bytes()), word);
         }
         assert_eq!(key("ad\u{200d}min é\u{200d}\u{200d}".as_bytes()).matches('\\').count(), 2);
+    }
+
+    #[test]
+    fn text_in_any_script_is_shown_as_it_is_and_can_be_edited() {
+        let scotland = "🏴\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}";
+        for text in
+            ["می\u{200c}خواهم", "山田\u{3000}太郎", "ไป\u{200b}มา", "שלום\u{200f}!", scotland]
+        {
+            assert_eq!((&*prose(text.as_bytes()), has_invisible(text)), (text, false));
+        }
+        for text in ["pass\u{200b}word", "\u{feff}a", "é\u{202e}", "a\u{e0067}", "1\u{a0}0"] {
+            assert!(prose(text.as_bytes()).contains(r"\u{") && has_invisible(text), "{text}");
+            assert_eq!(editable_text(text.as_bytes()), Some(text));
+        }
+        assert!(editable_text(b"a\r\n\tb\n").is_some() && !has_invisible("a\r\n"));
+        for bytes in [&b"a\rb"[..], b"a\r", b"a\r\r\n", b"\0", b"\x1b[0m", b"\xff"] {
+            assert_eq!(editable_text(bytes), None, "{bytes:?}");
+        }
     }
 
     #[test]

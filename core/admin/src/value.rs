@@ -2,9 +2,11 @@
 //!
 //! Every value on the screen comes from a [`Value`], so that no view can forget the mask.
 
+mod compare;
 pub mod diff;
 mod json;
 mod kubernetes;
+pub mod line_ends;
 mod schema;
 mod secret;
 
@@ -67,6 +69,8 @@ pub struct Formatted {
     /// The index of this part, below `parts`.
     pub part: usize,
     pub parts: usize,
+    /// Whether each line break in `text` stands for CRLF.
+    pub is_crlf: bool,
     pub text: String,
 }
 
@@ -114,15 +118,26 @@ impl<'a> Value<'a> {
 
     /// Uses the `preferred` format if it applies, and otherwise the most readable one.
     pub fn format(self, preferred: Option<Format>, part: usize) -> Formatted {
-        let formats = self.formats();
-        let format = preferred.filter(|it| formats.contains(it)).unwrap_or(formats[0]);
+        let (formats, format) = (self.formats(), self.applicable(preferred));
         let lines = if format == Format::Decoded { self.outline() } else { Vec::new() };
         let outline = lines.into_iter().map(|line| line.text).collect::<Vec<_>>().join("\n");
-        let bytes = if format == Format::Decoded { outline.as_bytes() } else { self.bytes };
+        let is_crlf = format == Format::Text && line_ends::are_crlf(self.bytes);
+        let bytes = match format {
+            Format::Decoded => outline.as_bytes(),
+            _ if is_crlf => &line_ends::to_lf(self.bytes),
+            _ => self.bytes,
+        };
         let parts = bytes.len().div_ceil(PART_BYTES).max(1);
         let part = part.min(parts - 1);
         let window = part * PART_BYTES..bytes.len().min((part + 1) * PART_BYTES);
-        Formatted { text: format_window(bytes, format, window), format, formats, part, parts }
+        Formatted {
+            text: format_window(bytes, format, window),
+            format,
+            formats,
+            part,
+            parts,
+            is_crlf,
+        }
     }
 
     fn object(self) -> Option<Envelope<'a>> {
@@ -144,6 +159,12 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// The `preferred` format if it applies, and otherwise the most readable one.
+    fn applicable(self, preferred: Option<Format>) -> Format {
+        let formats = self.formats();
+        preferred.filter(|it| formats.contains(it)).unwrap_or(formats[0])
+    }
+
     fn outline(self) -> Vec<Line> {
         match self.object() {
             Some(object) => kubernetes::outline(&object, self.is_masked),
@@ -153,8 +174,7 @@ impl<'a> Value<'a> {
 
     /// The whole value in the `preferred` format if that applies, or else in the most readable.
     fn lines(self, preferred: Format) -> Vec<Line> {
-        let formats = self.formats();
-        match if formats.contains(&preferred) { preferred } else { formats[0] } {
+        match self.applicable(Some(preferred)) {
             Format::Decoded => self.outline(),
             _ if self.bytes.is_empty() => Vec::new(),
             format => {
@@ -172,8 +192,8 @@ fn is_text(bytes: &[u8]) -> bool {
 fn format_window(bytes: &[u8], format: Format, window: Range<usize>) -> String {
     let characters = escape::char_start(bytes, window.start)..escape::char_start(bytes, window.end);
     match format {
-        Format::Decoded | Format::Text => escape::text(&bytes[characters]),
-        Format::Json => escape::text(&json::indent(bytes, &characters).unwrap_or_default()),
+        Format::Decoded | Format::Text => escape::prose(&bytes[characters]),
+        Format::Json => escape::prose(&json::indent(bytes, &characters).unwrap_or_default()),
         Format::Hex => hex_dump(&bytes[window.clone()], window.start),
     }
 }

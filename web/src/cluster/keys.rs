@@ -8,6 +8,7 @@ mod bulk;
 mod client;
 pub mod controller;
 mod detail;
+mod draft;
 mod editor;
 mod export;
 mod feed;
@@ -24,6 +25,11 @@ mod query;
 mod recent;
 mod search;
 mod view;
+
+/// The address that lists the keys with this prefix.
+pub fn link_to(prefix: &raft_kv_protocol::bytes::Bytes) -> String {
+    format!("#cluster/keys{}", location::Location::default().browse(prefix.clone()).link())
+}
 
 #[cfg(test)]
 mod tests;

@@ -1,15 +1,12 @@
 //! Compares two values line by line.
 
-use super::{DECODED_BYTES_MAX, Format, Line, Value};
+use super::compare::compare;
+use super::{DECODED_BYTES_MAX, Format, Line, Value, line_ends};
 use crate::escape;
-use similar::{Algorithm, DiffOp, DiffTag, capture_diff_slices, group_diff_ops};
+use similar::{DiffOp, DiffTag, group_diff_ops};
 
 /// How many unchanged lines are shown around a change.
 const CONTEXT_LINES: usize = 2;
-
-/// Myers' algorithm can take quadratic time. If more lines lie between the first and the last
-/// change, they count as replaced.
-const COMPARED_LINES_MAX: usize = 4_000;
 
 /// A diff ends after this many rows, and a longer line takes several.
 const ROWS_MAX: usize = 1_000;
@@ -42,9 +39,17 @@ pub fn rows(old: Value<'_>, new: Value<'_>, format: Option<Format>) -> Rows {
     }
     // If one version is a secret, the other may be a corrupt copy of it.
     let is_masked = old.is_masked || new.is_masked;
+    let are_crlf = line_ends::are_crlf(old.bytes) && line_ends::are_crlf(new.bytes);
     let [old, new] = [old, new].map(|value| {
         let value = Value { is_masked: is_masked && !value.bytes.is_empty(), ..value };
-        wrap(value.lines(format.unwrap_or(Format::Decoded)))
+        let format = value.applicable(format);
+        // Line ends are shown only if they differ.
+        let bytes = if are_crlf && format == Format::Text {
+            &line_ends::to_lf(value.bytes)
+        } else {
+            value.bytes
+        };
+        wrap(Value { bytes, ..value }.lines(format))
     });
     let mut rows = Vec::new();
     for hunk in group_diff_ops(compare(&old, &new), CONTEXT_LINES) {
@@ -126,19 +131,4 @@ fn wrap(lines: Vec<Line>) -> Vec<Line> {
         wrapped.push(Line { text: rest.to_owned(), masked_hash });
     }
     wrapped
-}
-
-fn compare(old: &[Line], new: &[Line]) -> Vec<DiffOp> {
-    let start = old.iter().zip(new).take_while(|(old, new)| old == new).count();
-    let ends = old[start..].iter().rev().zip(new[start..].iter().rev());
-    let end = ends.take_while(|(old, new)| old == new).count();
-    let (old_len, new_len) = (old.len() - start - end, new.len() - start - end);
-    if old_len + new_len <= COMPARED_LINES_MAX {
-        return capture_diff_slices(Algorithm::Myers, old, new);
-    }
-    vec![
-        DiffOp::Equal { old_index: 0, new_index: 0, len: start },
-        DiffOp::Replace { old_index: start, old_len, new_index: start, new_len },
-        DiffOp::Equal { old_index: start + old_len, new_index: start + new_len, len: end },
-    ]
 }

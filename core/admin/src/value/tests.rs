@@ -50,6 +50,17 @@ fn other_values_fall_back_to_text_or_hex() {
 }
 
 #[test]
+fn crlf_is_a_line_break_unless_it_makes_a_difference() {
+    let shown = format("a\r\nb\r\n", None, 0);
+    assert_eq!((&*shown.text, shown.is_crlf), ("a\nb\n", true));
+    assert_eq!(format("a\r\nb\n", None, 0).text, "a\\r\nb\n");
+    let rows =
+        |old: &str, new: &str| [(Mark::Removed, old.to_owned()), (Mark::Added, new.to_owned())];
+    assert_eq!(changes("a\r\nb\r\n", "a\r\nB\r\n"), rows("b", "B"));
+    assert_eq!(changes("a\r\n", "a\n"), rows(r"a\r", "a"));
+}
+
+#[test]
 fn parts_cover_the_value_without_splitting_characters() {
     let euros = "€".repeat(20_000);
     let value = format!("[\"{euros}\"]");

@@ -1,7 +1,7 @@
 //! Connects the key browser to the DOM, a timer and a node.
 
 use super::bulk::Bulk;
-use super::editor::{Draft, Failure, Operation};
+use super::editor::{Editor, Failure, Operation};
 use super::location::Location;
 use super::model::{Action, Model};
 use super::{past, view};
@@ -98,6 +98,7 @@ impl KeyBrowser {
             // No log-in at this page can bring a draft back.
             Some(LoginState::Ended(_)) => {
                 self.model.perform(Action::CloseDialog);
+                self.model.drafts.clear();
                 self.model.forget();
                 self.clear_fields()
             }
@@ -152,6 +153,7 @@ impl KeyBrowser {
 
     fn perform(&mut self, action: Action) -> Result {
         let Location { key: selected, at, .. } = self.model.location.clone();
+        self.read_draft()?;
         self.model.perform(action.clone());
         self.flush()?;
         self.draw()?;
@@ -217,10 +219,10 @@ impl KeyBrowser {
         }
     }
 
-    /// Makes the browser ask before it drops a plan that is half written.
+    /// Makes the browser ask before it drops unsaved work.
     fn on_unload(&mut self, event: &Event) -> Result {
-        let mut all = self.model.bulk.iter().chain(&self.model.unfinished);
-        if all.any(|bulk| bulk.is_writing() || bulk.is_unfinished()) {
+        self.read_draft()?;
+        if self.model.has_unsaved_work() {
             event.prevent_default();
         }
         Ok(())
@@ -251,9 +253,9 @@ impl KeyBrowser {
 
     fn on_submit(&mut self, event: &Event) -> Result {
         event.prevent_default();
-        let draft = self.read_draft()?;
+        self.read_draft()?;
         if let Some(editor) = &mut self.model.editor {
-            editor.submit(&self.model.client, &draft);
+            editor.submit(&self.model.client);
         } else if let Some(bulk) = &mut self.model.bulk {
             bulk.confirm(&self.model.client);
         }
@@ -261,26 +263,26 @@ impl KeyBrowser {
     }
 
     fn on_encoding_changed(&mut self, _: &Event) -> Result {
-        let mut draft = self.read_draft()?;
-        // The value is still in the previous encoding.
-        draft.is_hex = !draft.is_hex;
-        let failure = draft.toggle_hex().err().map(|reason| Failure::Rejected(reason.to_owned()));
+        self.read_draft()?;
         if let Some(editor) = &mut self.model.editor {
-            editor.failure = failure;
+            let failure = editor.draft.toggle_hex().err();
+            editor.failure = failure.map(|reason| Failure::Rejected(reason.to_owned()));
         }
-        self.write_draft(&draft)?;
+        self.write_draft()?;
         self.flush()
     }
 
-    fn read_draft(&self) -> Result<Draft> {
-        Ok(Draft {
-            key: dom::value(&self.find("#editor-key")?),
-            value: dom::value(&self.find("#editor-value")?),
-            is_hex: dom::value(&self.find("#editor-encoding")?) == "Hex",
-        })
+    /// Copies the fields into the model, if the dialog shows them.
+    fn read_draft(&mut self) -> Result {
+        let (key, value) = (self.find("#editor-key")?, self.find("#editor-value")?);
+        if let Some(editor) = self.model.editor.as_mut().filter(|_| self.is_dialog_shown) {
+            (editor.draft.key, editor.draft.value) = (dom::value(&key), dom::value(&value));
+        }
+        Ok(())
     }
 
-    fn write_draft(&self, draft: &Draft) -> Result {
+    fn write_draft(&self) -> Result {
+        let Some(Editor { draft, .. }) = &self.model.editor else { return Ok(()) };
         dom::set_value(&self.find("#editor-key")?, &draft.key)?;
         dom::set_value(&self.find("#editor-value")?, &draft.value)?;
         dom::set_value(&self.find("#editor-encoding")?, if draft.is_hex { "Hex" } else { "Text" })
@@ -304,6 +306,7 @@ impl KeyBrowser {
     fn draw(&mut self) -> Result {
         // The browser closes the dialog on Escape.
         if self.is_dialog_shown && !self.dialog.open() {
+            self.read_draft()?;
             self.model.perform(Action::CloseDialog);
         }
         let screen = view::render(&self.model);
@@ -322,22 +325,20 @@ impl KeyBrowser {
         // A modal dialog would block the log-in form. The draft returns after the log-in.
         let needs_login =
             self.pool.as_ref().is_some_and(|pool| pool.login_state() != LoginState::Accepted);
-        let Model { editor, bulk, .. } = &mut self.model;
-        let is_open = editor.is_some() || bulk.is_some();
+        let is_open = self.model.editor.is_some() || self.model.bulk.is_some();
         let is_shown = is_open && self.connection.is_some() && !needs_login;
-        let was_shown = std::mem::replace(&mut self.is_dialog_shown, is_shown);
-        if is_shown == was_shown {
+        if is_shown == self.is_dialog_shown {
             return Ok(());
         }
+        self.read_draft()?;
+        self.is_dialog_shown = is_shown;
         if !is_shown {
             self.dialog.close();
             // The draft may be a secret.
-            return if is_open { Ok(()) } else { dom::set_value(&self.find("#editor-value")?, "") };
+            return dom::set_value(&self.find("#editor-value")?, "");
         }
-        let operation = editor.as_ref().map(|editor| editor.operation);
-        if let Some(draft) = editor.as_mut().and_then(|editor| editor.initial_draft.take()) {
-            self.write_draft(&draft)?;
-        }
+        self.write_draft()?;
+        let operation = self.model.editor.as_ref().map(|editor| editor.operation);
         let key = self.find("#editor-key")?;
         key.toggle_attribute_with_force("readonly", operation != Some(Operation::Create))?;
         dom::set_hidden(&self.find("#editor-name")?, operation.is_none())?;

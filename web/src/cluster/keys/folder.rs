@@ -10,18 +10,33 @@ use raft_kv_protocol::api::{ChangePage, KeyRange, Moment, PrefixUsage, Read, Usa
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Revision;
-use raft_kv_protocol::time::UnixTime;
+use raft_kv_protocol::time::{UnixTime, micros};
+use std::time::Duration;
 
 /// A measurement visits every key and version. These rates limit the load of a page that stays open
 /// on a busy cluster.
 const MEASURED_VERSIONS_PER_SECOND: u64 = 20_000;
 const COMPARED_BYTES_PER_SECOND: usize = 128 << 10;
 
+/// The writes of this much time count as recent.
+pub(super) const RECENT: Duration = Duration::from_mins(1);
+
+/// What the parts of a folder can be sorted by.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Column {
+    Keys,
+    Size,
+    Writes,
+    WrittenBytes,
+}
+
 /// The counts and sizes under a prefix, as `raft-cli usage` reports them. Writes count as far back
 /// as the history reaches, so the parts include deleted keys and folders.
 pub(super) struct Sizes {
     /// `None` if the user may read only a part of the prefix.
     pub usage: Option<Usage>,
+    /// The same with only the [`RECENT`] writes.
+    pub recent: Option<Usage>,
     /// The listed folders that are not among the parts of `usage`.
     others: Vec<PrefixUsage>,
 }
@@ -82,8 +97,12 @@ impl Folder {
         self.comparison.tick();
     }
 
-    pub(super) fn poll(&mut self, client: &Client) {
-        if self.listing.poll(client) {
+    pub(super) fn poll(&mut self, client: &Client, now: UnixTime) {
+        // Recent writes become old without any change.
+        let recent = self.sizes.value().and_then(|sizes| sizes.recent.as_ref());
+        let is_aging =
+            recent.is_some_and(|it| it.total.writes > 0 && now - it.since > RECENT + RECENT / 6);
+        if self.listing.poll(client) || is_aging {
             self.sizes.invalidate();
         }
         let Listing { prefix, at, page, .. } = &self.listing;
@@ -104,11 +123,22 @@ impl Folder {
                 Row::Folder(folder) => Some(folder.clone()),
                 Row::Key(_) => None,
             });
-            let measure = || measure(client.clone(), prefix.clone(), folders.collect());
+            let measure = || measure(client.clone(), prefix.clone(), folders.collect(), now);
             if self.sizes.poll(|| Box::pin(measure())) {
                 let versions = self.sizes.value().map_or(0, Sizes::versions);
                 self.sizes.pause(versions / MEASURED_VERSIONS_PER_SECOND);
             }
+        }
+    }
+}
+
+impl Column {
+    pub(super) fn of(self, part: &PrefixUsage) -> u64 {
+        match self {
+            Self::Keys => part.keys,
+            Self::Size => part.bytes,
+            Self::Writes => part.writes,
+            Self::WrittenBytes => part.written_bytes,
         }
     }
 }
@@ -121,20 +151,28 @@ impl Sizes {
     }
 
     fn versions(&self) -> u64 {
-        let totals = self.usage.iter().map(|usage| &usage.total).chain(&self.others);
+        let totals =
+            self.usage.iter().chain(&self.recent).map(|usage| &usage.total).chain(&self.others);
         totals.map(|total| total.keys + total.writes).sum()
     }
 }
 
-async fn measure(client: Client, prefix: Bytes, folders: Vec<Bytes>) -> Result<Sizes, Error> {
-    let read = async |prefix| match client.read(Read::Usage { prefix, since: UnixTime(0) }).await {
+async fn measure(
+    client: Client,
+    prefix: Bytes,
+    folders: Vec<Bytes>,
+    now: UnixTime,
+) -> Result<Sizes, Error> {
+    let read = async |prefix, since| match client.read(Read::Usage { prefix, since }).await {
         Err(error) if error == PERMISSION_DENIED => Ok(None),
         response => Usage::try_from(response?).map(Some),
     };
-    let mut sizes = Sizes { usage: read(prefix).await?, others: Vec::new() };
+    let usage = read(prefix.clone(), UnixTime(0)).await?;
+    let recent = read(prefix, UnixTime(now.0.saturating_sub(micros(RECENT)))).await?;
+    let mut sizes = Sizes { usage, recent, others: Vec::new() };
     for folder in folders {
         if sizes.of(&folder).is_none() {
-            sizes.others.extend(read(folder).await?.map(|usage| usage.total));
+            sizes.others.extend(read(folder, UnixTime(0)).await?.map(|usage| usage.total));
         }
     }
     Ok(sizes)

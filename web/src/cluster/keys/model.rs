@@ -6,7 +6,7 @@ use super::detail::{Detail, Selection};
 use super::editor::{Editor, Operation};
 use super::export::{self, Export};
 use super::feed::Feed;
-use super::folder::Folder;
+use super::folder::{Column, Folder};
 use super::heartbeat::Heartbeat;
 use super::leases::{self, LeaseFilter, LeasePage};
 use super::location::Location;
@@ -42,6 +42,7 @@ pub(super) enum Action {
     TogglePause,
     StopSearch,
     Export,
+    SortBy(Column),
     SetFormat(Format),
     ShowPart(usize),
     /// Shows the versions below this revision, or the newest.
@@ -51,6 +52,12 @@ pub(super) enum Action {
     /// Opens the editor on the version that was on the screen.
     Modify(Operation, Item),
     Rebase,
+    RevealConflict,
+    /// Opens the dialog on the draft with this index, or drops that draft.
+    ResumeDraft(usize),
+    DiscardDraft(usize),
+    /// Closes the dialog without keeping its draft.
+    DiscardEdit,
     /// Opens the preview of a change to many keys.
     Preview(Order),
     SavePlan,
@@ -75,6 +82,11 @@ pub(super) struct Model {
     /// The dialog shows one of these two.
     pub editor: Option<Editor>,
     pub bulk: Option<Bulk>,
+    /// The edits whose dialog was closed before they were saved. They may be secrets, so they are
+    /// kept only in memory.
+    pub drafts: Vec<Editor>,
+    /// The order of a folder's parts.
+    pub sorted_by: Column,
     /// The plans whose dialog was closed halfway. Each may have the only copy of its values.
     pub unfinished: Vec<Bulk>,
     /// A message for the controller to take and show.
@@ -102,6 +114,8 @@ impl Model {
             leases: None,
             editor: None,
             bulk: None,
+            drafts: Vec::new(),
+            sorted_by: Column::Size,
             unfinished: Vec::new(),
             notice: None,
             download: None,
@@ -127,12 +141,20 @@ impl Model {
     }
 
     /// Drops all keys and values that it has read, because the user's access has ended. The
-    /// location and the work in the dialog stay.
+    /// location, the drafts and the work in the dialog stay.
     pub(super) fn forget(&mut self) {
         let location = std::mem::take(&mut self.location);
         self.folder = Folder::new(&self.client, Bytes::new(), None);
         (self.search, self.detail, self.leases, self.export) = (None, None, None, None);
+        self.editor.iter_mut().filter(|editor| !editor.is_writing()).for_each(Editor::set_aside);
         self.navigate(location);
+    }
+
+    /// Whether closing the page would lose a draft, or a plan that is half written.
+    pub(super) fn has_unsaved_work(&self) -> bool {
+        let mut plans = self.bulk.iter().chain(&self.unfinished);
+        plans.any(|bulk| bulk.is_writing() || bulk.is_unfinished())
+            || self.editor.iter().chain(&self.drafts).any(Editor::has_work)
     }
 
     pub(super) fn on_frame(&mut self, frame: Frame) {
@@ -201,12 +223,17 @@ impl Model {
             }
             (Action::Create, _) => {
                 let folder = location.prefix.slice(0..folder_length(&location.prefix));
-                self.editor = Some(Editor::new(Operation::Create, folder, None));
+                self.edit(Editor::new(Operation::Create, folder, None));
             }
             (Action::Modify(operation, item), _) => {
-                self.editor = Some(Editor::new(operation, item.key.clone(), Some(&item)));
+                self.edit(Editor::new(operation, item.key.clone(), Some(item)));
             }
             (Action::Rebase, _) => self.editor.iter_mut().for_each(Editor::rebase),
+            (Action::RevealConflict, _) => self.editor.iter_mut().for_each(Editor::reveal),
+            (Action::ResumeDraft(index), _) => self.editor = self.take_draft(index),
+            (Action::DiscardDraft(index), _) => drop(self.take_draft(index)),
+            (Action::DiscardEdit, _) => self.editor = None,
+            (Action::SortBy(column), _) => self.sorted_by = column,
             (Action::Preview(order), _) => self.bulk = Some(Bulk::new(&client, order)),
             (Action::SavePlan, _) => {
                 let plan = self.bulk.as_ref().and_then(Bulk::plan);
@@ -238,7 +265,7 @@ impl Model {
             Some(Err(error)) => self.notice = Some(client::describe(&error)),
             None => {}
         }
-        self.folder.poll(&self.client);
+        self.folder.poll(&self.client, self.now);
         self.search.iter_mut().for_each(Search::poll);
         if let Some(detail) = &mut self.detail {
             detail.poll(&self.client);
@@ -270,6 +297,16 @@ impl Model {
         if old.leases != new.leases {
             self.leases = new.leases.map(|_| Query::default());
         }
+    }
+
+    /// Opens the dialog on the draft of the same key, if there is one, and otherwise on `new`.
+    fn edit(&mut self, new: Editor) {
+        let index = self.drafts.iter().rposition(|draft| draft.has_subject_of(&new));
+        self.editor = index.and_then(|index| self.take_draft(index)).or(Some(new));
+    }
+
+    fn take_draft(&mut self, index: usize) -> Option<Editor> {
+        (index < self.drafts.len()).then(|| self.drafts.remove(index))
     }
 
     fn poll_editor(&mut self) {
@@ -305,8 +342,13 @@ impl Model {
     }
 
     fn close_dialog(&mut self) {
-        if self.editor.take().is_some_and(|editor| editor.is_writing()) {
+        if self.editor.as_ref().is_some_and(Editor::is_writing) {
             self.notice = Some("The write was already sent, and may still take effect.".into());
+        }
+        if let Some(mut editor) = self.editor.take().filter(Editor::has_work) {
+            editor.set_aside();
+            editor.is_resumed = true;
+            self.drafts.push(editor);
         }
         if self.bulk.as_mut().is_some_and(Bulk::interrupt) {
             let text = "Stopped. What was written stays, and the last write may still take effect.";

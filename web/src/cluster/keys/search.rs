@@ -41,7 +41,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Starts to search the prefix of `location` at its moment, ignoring the case of ASCII letters.
+    /// Starts to search the prefix of `location` at its moment, ignoring the case of letters.
     pub(super) fn new(client: &Client, location: &Location, text: Bytes) -> Self {
         let keys = KeyRange::Prefix(location.prefix.clone());
         let options = Range { revision: location.at, keys_only: true, ..Range::new(keys) };
@@ -79,10 +79,10 @@ async fn scan(
         let count = client.read_range(read).await?.count;
         findings.borrow_mut().total += count;
     }
-    let mut bytes = 0;
+    let (text, mut bytes) = (fold_case(&text), 0);
     let flow = readable.scan(&client, &options, |item| {
         let findings = &mut *findings.borrow_mut();
-        if item.key.windows(text.len()).any(|part| part.eq_ignore_ascii_case(&text)) {
+        if fold_case(&item.key).windows(text.len()).any(|part| part == text) {
             if findings.matches.len() == MATCHES_MAX || bytes > MATCH_BYTES_MAX {
                 return ControlFlow::Break(());
             }
@@ -93,6 +93,19 @@ async fn scan(
         ControlFlow::Continue(())
     });
     Ok(if flow.await?.is_break() { End::TooManyMatches } else { End::Complete })
+}
+
+/// Gives the same result for any case of a text. Going through upper case also equates `ß` with
+/// `ss`, and `ς` with `σ`.
+fn fold_case(bytes: &[u8]) -> Vec<u8> {
+    let mut folded = Vec::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        let lower = chunk.valid().chars().flat_map(char::to_lowercase);
+        let upper = String::from_iter(lower.flat_map(char::to_uppercase));
+        folded.extend_from_slice(upper.as_bytes());
+        folded.extend_from_slice(chunk.invalid());
+    }
+    folded
 }
 
 /// Where typed text leads: to the keys that start with it, even if they are deleted, or else to a

@@ -1,5 +1,6 @@
 //! The key browser's behaviour, from clicks to the store and back to markup.
 
+mod editor;
 mod fixture;
 mod past;
 
@@ -74,6 +75,44 @@ fn folders_have_counts_and_sizes() {
     let browser = Fixture::new(&["a/1", "a/b/2", "c/3"]);
     browser.assert_shows(r#">a/</code><span class="muted">2 keys · 14 B<"#);
     browser.assert_shows(r#">c/</code><span class="muted">1 key · 6 B<"#);
+}
+
+#[test]
+fn search_ignores_case_in_any_script() {
+    let mut browser = Fixture::new(&["Übung/Straße", "МОСКВА", "οδός"]);
+    for text in ["üBUNG", "STRASSE", "москва", "ΟΔΌΣ"] {
+        browser.perform(Action::Jump(text.into()));
+        browser.assert_shows("Found 1 among 3 keys");
+    }
+}
+
+#[test]
+fn folders_are_sorted_by_recent_writes_so_that_an_idle_one_is_not_the_busiest() {
+    let mut browser = Fixture::new(&["busy/k"]);
+    (0..20).for_each(|index| browser.put(format!("large-{index}/k"), "x".repeat(100)));
+    (0..100).for_each(|_| browser.put("idle/k", ""));
+    browser.time.0 += 600_000_000;
+    (0..5).for_each(|_| browser.put("busy/k", ""));
+    browser.model.now = browser.time;
+    browser.reconnect();
+    let first_row = |browser: &Fixture| {
+        let html = browser.html();
+        html.split_once("<tbody>").unwrap().1.split_once("</tr>").unwrap().0.to_owned()
+    };
+    assert!(first_row(&browser).contains(">large-"));
+    browser.click("Writes");
+    assert!(first_row(&browser).contains(">busy/<") && first_row(&browser).contains(">5</td>"));
+    browser.model.now.0 += 120_000_000;
+    browser.advance(2);
+    assert!(!first_row(&browser).contains(">busy/<"), "the writes have become old");
+}
+
+#[test]
+fn future_revision_is_named_and_offers_no_revert() {
+    let mut browser = Fixture::new(&["k"]);
+    browser.open("?at=99");
+    browser.assert_shows("Revision 99 does not exist yet. The latest is 2.");
+    assert!(!browser.html().contains("Revert"));
 }
 
 #[test]
@@ -206,22 +245,6 @@ fn delete_needs_confirmation_and_is_conditional() {
     browser.submit("k", "");
     browser.assert_shows("does not exist now");
     browser.assert_shows(">Deleted</code>");
-}
-
-#[test]
-fn edit_keeps_the_lease_and_the_exact_bytes() {
-    let mut browser = Fixture::new(&["other"]);
-    browser.put_leased("k", "a\r\n", 7);
-    browser.perform(Action::Select("k".into()));
-    browser.click("Edit");
-    let editor = browser.model.editor.as_mut().unwrap();
-    let mut draft = editor.initial_draft.take().unwrap();
-    assert!(draft.toggle_hex().is_err(), "a text area would drop the carriage return");
-    draft.value += " 62";
-    editor.submit(&browser.model.client, &draft);
-    browser.advance(1);
-    let item = browser.store.get(b"k").unwrap();
-    assert_eq!((item.value, item.lease), (Some("a\r\nb".into()), Some(LeaseId(7))));
 }
 
 /// A browser whose edit of `k` was executed, but whose connection closed before the response.

@@ -9,10 +9,12 @@ mod listing;
 mod recent;
 mod widgets;
 
+use super::editor::Editor;
 use super::leases::LeaseFilter;
 use super::location::Location;
 use super::model::{Action, Model};
 use crate::render::vnode::VNode;
+use raft_kv_admin::escape;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Revision;
 use widgets::{Buttons, text};
@@ -53,7 +55,8 @@ pub(super) fn render(model: &Model) -> Screen {
     };
     let modes = modes(&model.location, &mut buttons);
     let status = [connection(model), unfinished(model, &mut buttons), moment(model, &mut buttons)];
-    let status = status.into_iter().flatten().collect();
+    let drafts = model.drafts.iter().enumerate().map(|(index, it)| draft(index, it, &mut buttons));
+    let status = status.into_iter().flatten().chain(drafts).collect();
     let panes = panes(model, &mut buttons).into_iter().collect();
     let regions = [modes, status, panes, heading, preview, message, controls];
     Screen { regions, actions: buttons.actions }
@@ -91,6 +94,23 @@ fn unfinished(model: &Model, buttons: &mut Buttons) -> Option<VNode> {
     Some(bar.child(buttons.add("small", "Discard", Action::DiscardPlan)))
 }
 
+fn draft(index: usize, editor: &Editor, buttons: &mut Buttons) -> VNode {
+    let key = escape::parse_key(&editor.draft.key).unwrap_or_default();
+    let name = if key.is_empty() { "a new key".to_owned() } else { escape::label(&key) };
+    VNode::of("div", "row key-moment")
+        .child(text("p", "", &format!("Your draft of {name} is not saved.")))
+        .child(buttons.add("small", "Continue editing", Action::ResumeDraft(index)))
+        .child(buttons.add("small", "Discard", Action::DiscardDraft(index)))
+}
+
+/// The store's revision, if the selected one is later.
+fn not_yet_written(model: &Model) -> Option<Revision> {
+    match model.folder.moment.error() {
+        Some(Error::FutureRevision { revision }) => Some(*revision),
+        _ => None,
+    }
+}
+
 /// The oldest revision that the node can undo to, if the selected one is older.
 fn compacted(model: &Model) -> Option<Revision> {
     match model.folder.moment.error() {
@@ -113,6 +133,12 @@ fn moment(model: &Model, buttons: &mut Buttons) -> Option<VNode> {
         let explanation = format!("This moment is too old. {}", widgets::history_ends(oldest));
         let oldest = buttons.add("small", "Show the oldest", go_to(Some(oldest)));
         bar.child(text("p", "", &explanation)).child(oldest)
+    } else if let Some(latest) = not_yet_written(model) {
+        bar.child(text(
+            "p",
+            "",
+            &format!("Revision {at} does not exist yet. The latest is {latest}."),
+        ))
     } else {
         let time = model.folder.moment.value().map(|moment| moment.since_time);
         let time = time.and_then(|time| widgets::time(time, model.clock));
@@ -131,7 +157,7 @@ fn panes(model: &Model, buttons: &mut Buttons) -> Option<VNode> {
     if let Some((filter, page)) = model.location.leases.zip(model.leases.as_ref()) {
         return Some(leases::render(filter, page, buttons));
     }
-    if compacted(model).is_some() {
+    if compacted(model).or(not_yet_written(model)).is_some() {
         return None;
     }
     // A prefix is shown as a key only if there has been one of that name.

@@ -1,7 +1,6 @@
 //! Runs the model and its view against a real store.
 
 use crate::cluster::keys::client::TICKS_PER_SECOND;
-use crate::cluster::keys::editor::Draft;
 use crate::cluster::keys::location::Location;
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::keys::view;
@@ -222,10 +221,16 @@ impl Fixture {
         self.perform(view::render(&self.model).actions.swap_remove(index));
     }
 
+    /// Types into the editor's form.
+    pub(super) fn fill(&mut self, key: &str, value: &str) {
+        let draft = &mut self.model.editor.as_mut().unwrap().draft;
+        (draft.key, draft.value) = (key.to_owned(), value.to_owned());
+    }
+
     /// Submits the editor's form, without serving the write yet.
     pub(super) fn start_submit(&mut self, key: &str, value: &str) {
-        let draft = Draft { key: key.to_owned(), value: value.to_owned(), is_hex: false };
-        self.model.editor.as_mut().unwrap().submit(&self.model.client, &draft);
+        self.fill(key, value);
+        self.model.editor.as_mut().unwrap().submit(&self.model.client);
     }
 
     pub(super) fn submit(&mut self, key: &str, value: &str) {

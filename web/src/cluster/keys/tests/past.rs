@@ -346,7 +346,7 @@ fn secret_appears_only_after_a_click() {
     browser.click("Reveal and edit");
     browser.put("db", SECRETS[0]);
     browser.submit("db", "mine");
-    browser.assert_shows("The stored value is now");
+    browser.assert_shows("The stored value has changed");
     assert_eq!(is_masked(&browser), [true; 2]);
     browser.open("");
     browser.click("Export");

@@ -155,13 +155,18 @@ fn value(
 }
 
 fn part(value: &Formatted, buttons: &mut Buttons) -> impl Iterator<Item = VNode> + use<> {
-    let class = if value.format == Format::Hex { "scroll hex" } else { "scroll" };
+    let class = match value.format {
+        Format::Hex => "scroll hex",
+        Format::Text => "scroll prose",
+        Format::Decoded | Format::Json => "scroll",
+    };
     // HTML drops a line break directly after `<pre>`, but not after `<code>`.
     let content = VNode::of("pre", class).set("tabindex", "0").child(text("code", "", &value.text));
     let previous = value.part.checked_sub(1).map(Action::ShowPart);
     let next = (value.part + 1 < value.parts).then_some(Action::ShowPart(value.part + 1));
     let position = format!("Part {} of {}", value.part + 1, value.parts);
-    [content].into_iter().chain(buttons.pager(previous, &position, next))
+    let line_ends = value.is_crlf.then(|| note("The lines end with CRLF."));
+    [content].into_iter().chain(line_ends).chain(buttons.pager(previous, &position, next))
 }
 
 fn history(detail: &Detail, versions: &Versions, model: &Model, buttons: &mut Buttons) -> VNode {

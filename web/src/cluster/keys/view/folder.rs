@@ -1,7 +1,8 @@
 //! What a prefix takes now, or what has changed under it since an earlier moment.
 
-use super::widgets::{self, Buttons, fact, note, placeholder, table, text};
+use super::widgets::{self, Buttons, fact, note, placeholder, table_with, text};
 use crate::cluster::keys::bulk::Order;
+use crate::cluster::keys::folder::{Column, Sizes};
 use crate::cluster::keys::location::{Base, Location};
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
@@ -12,9 +13,16 @@ use raft_kv_protocol::id::Revision;
 use raft_kv_protocol::order::Order as _;
 use std::cmp::Reverse;
 
-/// How many of the largest parts, and how many changed keys, are listed.
+/// How many parts, and how many changed keys, are listed.
 const PARTS_MAX: usize = 15;
 const DIFFERENCES_MAX: usize = 200;
+
+const COLUMNS: [(Column, &str); 4] = [
+    (Column::Keys, "Keys"),
+    (Column::Size, "Size"),
+    (Column::Writes, "Writes"),
+    (Column::WrittenBytes, "Written"),
+];
 
 const IF_DENIED: &str = "you may not read this prefix.";
 
@@ -40,49 +48,65 @@ pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
         });
     let pane = VNode::of("section", "card scroll key-detail key-folder").child(heading);
     let sizes = &model.folder.sizes;
-    pane.children(match (*at, sizes.value().map(|sizes| &sizes.usage)) {
+    pane.children(match (*at, sizes.value()) {
         (Some(at), _) => vec![differences(model, at, buttons)],
-        (_, Some(Some(measured))) => usage(measured, model, buttons),
-        (_, Some(None)) => vec![note("Open a folder that you may read in full to see its size.")],
+        (_, Some(Sizes { usage: Some(all), recent: Some(recent), .. })) => {
+            usage(recent, all.total.writes > 0, model, buttons)
+        }
+        (_, Some(_)) => vec![note("Open a folder that you may read in full to see its size.")],
         (_, None) => {
             vec![placeholder(model.folder.listing.page.error().or(sizes.error()), IF_DENIED)]
         }
     })
 }
 
+/// `usage` has the recent writes.
 fn usage(
-    Usage { total, parts, since, .. }: &Usage,
+    usage: &Usage,
+    was_ever_written: bool,
     model: &Model,
     buttons: &mut Buttons,
 ) -> Vec<VNode> {
+    let Usage { total, parts, since, count, .. } = usage;
     let since = widgets::time(*since, model.clock).map(|time| format!("Writes since {time}"));
     let facts = VNode::new("dl")
         .child(fact("Keys", &format::integer(total.keys)))
         .child(fact("Size", &format::bytes(total.bytes as f64)))
         .child(fact("Counts for", &format::bytes(total.quota_bytes as f64)))
-        .child(fact(since.as_deref().unwrap_or("Writes"), &format::integer(total.writes)));
-    let mut largest: Vec<&PrefixUsage> = parts.iter().filter(|part| part.keys > 0).collect();
-    largest.order_by(|part| Reverse(part.bytes));
-    let rows = largest.into_iter().take(PARTS_MAX).map(|part| {
+        .child(fact(since.as_deref().unwrap_or("Recent writes"), &format::integer(total.writes)));
+    if total.keys == 0 {
+        let deleted =
+            "These keys are deleted. To bring them back, choose Undo in the list of changes.";
+        return [facts].into_iter().chain(was_ever_written.then(|| note(deleted))).collect();
+    }
+    let mut headings = vec![text("th", "muted", "Name")];
+    headings.extend(COLUMNS.map(|(column, label)| {
+        let order = if column == model.sorted_by { "descending" } else { "none" };
+        let button = buttons.add("sort", label, Action::SortBy(column));
+        VNode::of("th", "muted").set("aria-sort", order).child(button)
+    }));
+    let mut sorted = Vec::from_iter(parts);
+    sorted.order_by(|part| Reverse(model.sorted_by.of(part)));
+    let rows = sorted.into_iter().take(PARTS_MAX).map(|part: &PrefixUsage| {
         let name = widgets::relative(&part.prefix, &total.prefix);
         let link = buttons.add("key-link", &name, widgets::open(part, &total.prefix));
         let share = VNode::new("progress")
-            .set("aria-label", "Share of the size")
-            .set("max", total.bytes.to_string())
-            .set("value", part.bytes.to_string());
-        VNode::new("tr")
-            .child(VNode::new("td").child(link).child(share))
-            .child(text("td", "", &format::integer(part.keys)))
-            .child(text("td", "", &format::bytes(part.bytes as f64)))
-            .child(text("td", "", &format::integer(part.writes)))
+            .set("aria-label", "Share of the sorted column")
+            .set("max", model.sorted_by.of(total).max(1).to_string())
+            .set("value", model.sorted_by.of(part).to_string());
+        let figures = COLUMNS.map(|(column, _)| match column {
+            Column::Keys | Column::Writes => format::integer(column.of(part)),
+            Column::Size | Column::WrittenBytes => format::bytes(column.of(part) as f64),
+        });
+        let name = VNode::new("td").child(link).child(share);
+        VNode::new("tr").child(name).children(figures.map(|it| text("td", "", &it)))
     });
-    let deleted = "These keys are deleted. To bring them back, choose Undo in the \
-                   list of changes.";
-    match (total.keys, total.writes) {
-        (0, 0) => vec![facts],
-        (0, _) => vec![facts, note(deleted)],
-        _ => vec![facts, table(&["Largest", "Keys", "Size", "Writes"], rows.collect())],
-    }
+    let table = table_with(headings, rows.collect());
+    let load = VNode::of("p", "muted")
+        .child(text("span", "", "The writes are those of the last minute. For reads, see "))
+        .child(text("a", "", "Load").set("href", "#cluster/clients"))
+        .child(text("span", "", "."));
+    [facts, load, table].into_iter().chain(widgets::remainder(*count, PARTS_MAX)).collect()
 }
 
 fn differences(model: &Model, at: Revision, buttons: &mut Buttons) -> VNode {

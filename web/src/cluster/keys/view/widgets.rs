@@ -18,6 +18,9 @@ use raft_kv_protocol::time::{Instant, UnixTime};
 pub(super) const TOO_MANY_CHANGES: &str = "Too much has changed for the page to compare. Choose a \
     smaller folder or a later moment, or use raft-cli diff, undo and revert.";
 
+/// A line of this length fits one row of a diff.
+const SHORT_LINE_BYTES_MAX: usize = 60;
+
 /// Says where the history ends, and where to find more.
 pub(super) fn history_ends(oldest: Revision) -> String {
     format!(
@@ -114,7 +117,11 @@ pub(super) fn fact(name: &str, value: &str) -> VNode {
 }
 
 pub(super) fn table(columns: &[&str], rows: Vec<VNode>) -> VNode {
-    let header = VNode::new("tr").children(columns.iter().map(|name| text("th", "muted", name)));
+    table_with(columns.iter().map(|name| text("th", "muted", name)).collect(), rows)
+}
+
+pub(super) fn table_with(headings: Vec<VNode>, rows: Vec<VNode>) -> VNode {
+    let header = VNode::new("tr").children(headings);
     let body = VNode::new("tbody").children(rows);
     VNode::new("table").child(VNode::new("thead").child(header)).child(body)
 }
@@ -126,13 +133,37 @@ pub(super) fn remainder(total: u64, shown: usize) -> Option<VNode> {
 }
 
 pub(super) fn diff(rows: &Rows) -> VNode {
-    let rows = rows.iter().map(|(mark, line)| match mark {
+    let with_mark = |index: usize, wanted| rows.get(index).filter(|(mark, _)| *mark == wanted);
+    let drawn = rows.iter().enumerate().map(|(index, (mark, line))| match mark {
         Mark::Context => text("span", "", &format!("  {line}")),
-        Mark::Removed => text("del", "", &format!("- {line}")),
-        Mark::Added => text("ins", "", &format!("+ {line}")),
+        Mark::Removed => changed_line("del", '-', line, with_mark(index + 1, Mark::Added)),
+        Mark::Added => {
+            changed_line("ins", '+', line, with_mark(index.wrapping_sub(1), Mark::Removed))
+        }
         Mark::Note => text("span", "muted", line),
     });
-    VNode::of("pre", "scroll key-diff").set("tabindex", "0").children(rows)
+    VNode::of("pre", "scroll key-diff").set("tabindex", "0").children(drawn)
+}
+
+/// A long line is hard to compare, so it marks where it differs from the `other` version.
+fn changed_line(
+    tag: &'static str,
+    sign: char,
+    line: &str,
+    other: Option<&(Mark, String)>,
+) -> VNode {
+    let Some((_, other)) = other.filter(|_| line.len() > SHORT_LINE_BYTES_MAX) else {
+        return text(tag, "", &format!("{sign} {line}"));
+    };
+    let is_equal = |(one, other): &(u8, u8)| one == other;
+    let start =
+        line.floor_char_boundary(line.bytes().zip(other.bytes()).take_while(is_equal).count());
+    let ends = line[start..].bytes().rev().zip(other[start..].bytes().rev());
+    let end = line.ceil_char_boundary(line.len() - ends.take_while(is_equal).count());
+    VNode::new(tag)
+        .child(text("span", "", &format!("{sign} {}", &line[..start])))
+        .child(text("mark", "", &line[start..end]))
+        .child(text("span", "", &line[end..]))
 }
 
 /// The name of a key within the folder of `prefix`, or the whole key if that name is empty.
