@@ -51,7 +51,8 @@ pub struct Finding {
     title: String,
     /// What was found, as a clause in lower case.
     pub found: String,
-    /// What to do, in the same form. `None` if the level is [`Level::Ok`].
+    /// What to do, in the same form. Further sentences may follow the clause. `None` if the level
+    /// is [`Level::Ok`].
     pub advice: Option<String>,
 }
 
@@ -123,7 +124,29 @@ impl Health {
         if level == Level::Ok {
             sentences.push(format!("The cluster {}.", availability::tolerance(state)));
         }
-        Some(Self { level, title: title.to_owned(), detail: sentences.join(" "), checks })
+        let (title, detail) = (title.to_owned(), sentences.join(" "));
+        let quota =
+            checks.iter().find(|(name, it)| *name == "quota" && it.level == Level::Critical);
+        let obstacle = if is_available {
+            quota.map(|(name, it)| (*name, it.level))
+        } else {
+            Some(("quorum", quorum.level))
+        };
+        // The verdict has named the obstacle, so this comes after it.
+        if let Some((cause, level)) = obstacle
+            && let Some((_, writes)) =
+                checks.iter_mut().find(|(name, it)| *name == "writes" && it.level < level)
+        {
+            let found =
+                if level == Level::Critical { "writes do not succeed" } else { "writes wait" };
+            *writes = level.because("", found, &format!("see the check \"{cause}\""));
+        }
+        Some(Self { level, title, detail, checks })
+    }
+
+    /// Whether the cluster is known to fail writes now.
+    pub fn fails_writes(&self) -> bool {
+        self.checks.iter().any(|(name, it)| *name == "writes" && it.level == Level::Critical)
     }
 
     /// The verdict if the addresses that an observer was given lead to these `clusters`.
@@ -143,7 +166,7 @@ impl Health {
 }
 
 impl Finding {
-    /// What was found and what to do, as one sentence.
+    /// What was found and what to do, in sentences.
     pub fn sentence(&self) -> String {
         let advice = self.advice.as_ref().map_or(String::new(), |advice| format!("; {advice}"));
         capitalize(&format!("{}{advice}.", self.found))

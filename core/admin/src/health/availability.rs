@@ -1,7 +1,7 @@
 //! The checks of whether the cluster can commit, and of which members keep it from that.
 
 use super::state::{ClusterState, Fault, Member, Tally};
-use super::{Finding, Level, list_nodes, recovery, worst};
+use super::{Finding, Level, capitalize, list_nodes, recovery, worst};
 use raft_kv_protocol::raft::NotReady;
 
 /// Whether the cluster can commit, and how many more voters it can lose.
@@ -49,24 +49,26 @@ const LOADING: Fault = Fault::NotReady(NotReady::Loading);
 
 fn no_quorum(state: &ClusterState, Tally { counted, voters }: Tally) -> Finding {
     let has = |fault| state.with_fault(fault).next().is_some();
-    let mut advice = vec![if has(Fault::Unreachable) {
-        "if the others run, ask one of them, since this side may be cut off; otherwise start them \
-         with their data directories, and nothing is lost"
+    let mut advice = if has(Fault::Unreachable) {
+        "start the others with their data directories, and nothing is lost. If they are running \
+         already, ask one of them, because this side may be cut off"
     } else {
         "repair the others"
-    }];
-    if has(Fault::Unreachable) || has(Fault::NoData) {
-        advice.push("if their data is gone, see \"Lost quorum\" in docs/operations.md");
     }
-    let salvage = recovery::salvage_advice(state);
-    advice.extend(salvage.as_deref());
+    .to_owned();
+    if has(Fault::Unreachable) || has(Fault::NoData) {
+        advice += ". If their data is gone, see \"Lost quorum\" in docs/operations.md";
+    }
+    if let Some(salvage) = recovery::salvage_advice(state) {
+        advice += &format!(". {}", capitalize(&salvage));
+    }
     let verb = if counted == 1 { "works" } else { "work" };
     // A minority cannot tell a partition from an outage.
     let reporting = list_nodes(state.statuses().map(|status| status.node));
     let view = reporting.filter(|_| has(Fault::Unreachable)).map(|it| format!("seen from {it}, "));
     let view = view.unwrap_or_default();
     let found = format!("{view}{counted} of {voters} voters {verb}, so writes fail");
-    Level::Critical.because("No quorum", found, &advice.join("; "))
+    Level::Critical.because("No quorum", found, &advice)
 }
 
 /// The finding for a cluster that commits.

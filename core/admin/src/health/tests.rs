@@ -196,12 +196,12 @@ fn follower_that_its_leader_does_not_hear_is_cut_off() {
 fn each_problem_is_found_by_its_own_check() {
     let status = |change: fn(&mut Status)| problems(3, |it| change(it.status.as_mut().unwrap()));
     assert_eq!(status(|it| it.store.used_bytes = 81), "warn quota");
-    assert_eq!(status(|it| it.store.used_bytes = 100), "critical quota");
+    assert_eq!(status(|it| it.store.used_bytes = 100), "critical writes, critical quota");
     assert_eq!(status(|it| it.store.history_cut_to_seconds = Some(9)), "warn history");
     assert_eq!(status(|it| it.applied_index = Index(8)), "fail quorum, fail nodes");
     assert_eq!(status(|it| it.wall_time_lead_seconds = 99), "warn clocks");
     assert_eq!(status(|it| it.disk = DiskHealth::Hung), "fail quorum, fail disk");
-    assert_eq!(status(|it| it.last_index = Index(10)), "critical quorum");
+    assert_eq!(status(|it| it.last_index = Index(10)), "critical quorum, critical writes");
     assert_eq!(status(|it| it.resources.connections = 1), "warn connections");
     assert_eq!(status(|it| it.store.values.corrupt_files = 1), "fail values");
     assert_eq!(status(|it| it.store.values.has_corrupt_journal = true), "fail values");
