@@ -34,7 +34,9 @@ use raft_kv_protocol::telemetry::mass_delete::MassDelete;
 use raft_kv_protocol::telemetry::node_history::{
     Alarm, Cursor, Latency, NodeEvent, NodeHistory, Recent, Record, Sample,
 };
-use raft_kv_protocol::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
+use raft_kv_protocol::telemetry::{
+    ClientLoad, ClientUsage, Load, MessageKind, PrefixLoad, SentMessage, StatusReport,
+};
 use raft_kv_protocol::time::{ClusterTime, Instant, UnixTime};
 use raft_kv_protocol::wire::{
     Credentials, Frame, Hello, PeerId, RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep,
@@ -97,7 +99,17 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
         memory_bytes: 6,
         watches: 7,
     };
-    frames.push(("clients".to_owned(), Frame::Clients(Ok(vec![client]))));
+    frames.push(("clients".to_owned(), Frame::Clients(Ok(vec![client.clone()]))));
+    let prefix =
+        PrefixLoad { prefix: "n/".into(), reads: 1, writes: 2, read_bytes: 3, written_bytes: 4 };
+    let load = Load {
+        clients: vec![ClientLoad { usage: client, is_console: true, reads: 8, writes: 9 }],
+        prefixes: vec![prefix],
+        duration_ms: Some(5_000),
+    };
+    frames.push(("console".to_owned(), Frame::Console));
+    frames.push(("get load".to_owned(), Frame::GetLoad));
+    frames.push(("load".to_owned(), Frame::Load(Ok(load))));
     frames.push(("get metrics".to_owned(), Frame::GetMetrics));
     frames.push(("metrics".to_owned(), Frame::Metrics("raft_kv_ready 1\n".to_owned())));
     frames.push(("relay".to_owned(), Frame::Relay { to: NodeId(2) }));

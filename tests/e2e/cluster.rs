@@ -137,8 +137,14 @@ fn console_works_over_tls_through_one_port(page: &Page) {
     browser.wait_for_text(".chart:nth-child(3) b", "1", TIMEOUT);
     page.assert_accessible("a node's details");
     browser.click("[href='#cluster/clients']");
-    browser.wait_for_text("#clients tbody", "root", TIMEOUT);
+    browser.wait_for_text("#top-clients tr:has(.console-mark)", "root", TIMEOUT);
     browser.wait_for("#clients-remark:empty", TIMEOUT);
+    wait_until("the page names the folder that is read", || {
+        cluster.cli(["get", "busy/key"]);
+        browser.text("#top-prefixes").contains("busy/")
+    });
+    browser.click("#top-prefixes [data-action='sort:reads']");
+    browser.wait_for_text("#top-clients [aria-sort=descending]", "Reads/s", TIMEOUT);
     page.assert_accessible("the clients");
     leave(page);
     drop(ui);

@@ -149,13 +149,16 @@ fn cluster_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     for (path, section, text) in [
         (format!("node/{follower}"), "#node-details", "Uptime"),
         ("checks".to_owned(), "#health-checks", "unreachable"),
-        ("clients".to_owned(), "#clients tbody", "anonymous"),
+        ("clients".to_owned(), "#top-clients", "anonymous"),
     ] {
         page.activate(&format!("[href='#cluster/{path}']"));
         browser.wait_for_text(section, text, WAIT_TIMEOUT);
         visit(&format!("cluster-{}", path.split('/').next().unwrap_or_default()));
     }
-    page.activate("[href='#cluster/keys']");
+    browser.script("location.hash = 'cluster/runbook/lost-quorum'; return ''");
+    browser.wait_for_text("#runbook", "Lost quorum", WAIT_TIMEOUT);
+    visit("cluster-runbook");
+    page.activate("nav [href='#cluster/keys']");
     browser.wait_for_text("#keys", "greeting", WAIT_TIMEOUT);
     visit("cluster-keys");
     key_states(page, &cluster, visit);
@@ -184,7 +187,7 @@ fn key_states(page: &Page, cluster: &Cluster, visit: &mut dyn FnMut(&str)) {
             keys::click(page, "#keys dialog", "Cancel");
         }
     };
-    show("keys-folder", "/app/", None, "Largest");
+    show("keys-folder", "/app/", None, "Written");
     show("keys-delete-prefix", "/app/", Some("Delete keys"), "2 to delete");
     show("keys-search", "?search=con", None, "Found 1");
     show("keys-diff", "/app/config?diff=previous", None, "From revision 3 to 6");

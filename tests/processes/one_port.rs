@@ -75,6 +75,28 @@ fn one_port_gives_the_results_of_direct_access() {
 }
 
 #[test]
+fn top_ranks_the_clients_and_prefixes_of_every_node_and_marks_itself() {
+    let cluster = start();
+    let port = cluster.address(1);
+    wait_until("top names the folders that are in use at another node", || {
+        for line in ["set read/key 1", "get read/key", "set written/key 2", "set written/key 3"] {
+            ok(&cluster, &format!("--cluster {} {line}", cluster.address(3)));
+        }
+        let first_prefix = |by: &str| {
+            let line = format!("--cluster {port} --json top --interval 0.1 --sort {by}");
+            let report: Value = serde_json::from_str(&ok(&cluster, &line)).unwrap();
+            let clients = report["clients"].as_array().unwrap();
+            let consoles = Vec::from_iter(clients.iter().map(|it| it["is_console"] == true));
+            assert!(consoles.is_sorted() && consoles.ends_with(&[true; 3]), "{report}");
+            let writer = clients.iter().find(|it| it["total"]["writes"].as_u64() >= Some(3));
+            assert!(writer.is_some_and(|it| it["is_console"] == false), "{report}");
+            report["prefixes"][0]["prefix"].clone()
+        };
+        first_prefix("reads") == "read/" && first_prefix("writes") == "written/"
+    });
+}
+
+#[test]
 fn relay_has_the_permissions_of_its_caller_and_carries_no_data() {
     let cluster = start();
     cluster.make_leader(2);
@@ -88,6 +110,7 @@ fn relay_has_the_permissions_of_its_caller_and_carries_no_data() {
     block_on(async {
         let mut monitor = Monitor::open(address, Some(to), &ann, WAIT_TIMEOUT).await.unwrap();
         assert!(matches!(monitor.clients().await, Err(ClientError::Api(Error::Auth { .. }))));
+        assert!(matches!(monitor.load().await, Err(ClientError::Api(Error::Auth { .. }))));
         assert_eq!(monitor.status().await.unwrap().node, to);
         ok(&cluster, &format!("--cluster {} user delete ann", cluster.address(2)));
         assert!(monitor.diagnostics().await.is_err());

@@ -2,16 +2,18 @@
 //! look up the machine's time zone.
 //!
 //! [`plan`] decides which keys an undo puts back, and [`health`] judges a cluster and words the
-//! advice. [`routes`] says how to reach each member. The other modules show keys, values and
-//! changes. Any writer chooses those bytes, and an operator acts on what they seem to say. So both
-//! programs escape them, decode them and mask their secrets by the same rules. They also share what
-//! an undo knows about [`kubernetes`], how it checks and reports its [`outcome`], and how [`typed`]
-//! sizes, durations and times are read.
+//! advice. [`load`] ranks the clients and prefixes that keep it busy, and [`routes`] says how to
+//! reach each member. The other modules show keys, values and changes. Any writer chooses those
+//! bytes, and an operator acts on what they seem to say. So both programs escape them, decode them
+//! and mask their secrets by the same rules. They also share what an undo knows about
+//! [`kubernetes`], how it checks and reports its [`outcome`], and how [`typed`] sizes, durations
+//! and times are read.
 
 pub mod escape;
 pub mod health;
 pub mod history;
 pub mod kubernetes;
+pub mod load;
 pub mod outcome;
 pub mod plan;
 mod protobuf;

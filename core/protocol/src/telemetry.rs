@@ -2,14 +2,16 @@
 //!
 //! Reports never contain keys or values. They are bounded in size and count what they omit. A node
 //! without observers collects nothing. Every node keeps a [`node_history`], though, which a
-//! [`bundle`] gathers into a file.
+//! [`bundle`] gathers into a file, and counts its [`Load`], which only administrators can see.
 
 pub mod bundle;
 mod clients;
+mod load;
 pub mod mass_delete;
 pub mod node_history;
 
 pub use clients::ClientUsage;
+pub use load::{ClientLoad, Load, PrefixLoad};
 
 use crate::id::NodeId;
 use crate::request::Status;

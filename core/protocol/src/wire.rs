@@ -20,7 +20,7 @@ use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
 use crate::request::{Reply, Request, Response, Status, UndoStatus};
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::node_history::{Cursor, NodeHistory};
-use crate::telemetry::{ClientUsage, StatusReport};
+use crate::telemetry::{ClientUsage, Load, StatusReport};
 use crate::{binary, text};
 use raft_kv_consensus::Member;
 use serde::{Deserialize, Serialize};
@@ -132,9 +132,9 @@ pub enum Frame {
         #[serde(with = "text")]
         data: Bytes,
     },
-    /// Asks the node what its clients use. It needs the role `root`.
+    /// Asks the node what its clients use. It needs the role `root`. [`Frame::GetLoad`] tells more.
     GetClients,
-    /// The response to [`Frame::GetClients`]: the heaviest clients.
+    /// The response to [`Frame::GetClients`]: the heaviest clients, without the consoles.
     Clients(Result<Vec<ClientUsage>, Error>),
     /// Asks the node for its metrics.
     GetMetrics,
@@ -167,6 +167,14 @@ pub enum Frame {
     /// Opens a connection between peers in place of a hello. The response is the other side's
     /// announcement, and ends the connection.
     Announce(Box<Announcement>),
+    /// Says that the connection belongs to an operator's console, such as the page. The node then
+    /// reports its load apart from that of the same user's other connections. It needs no log-in,
+    /// and has no response.
+    Console,
+    /// Asks the node which clients and prefixes cause its load. It needs the role `root`.
+    GetLoad,
+    /// The response to [`Frame::GetLoad`].
+    Load(Result<Load, Error>),
 }
 
 /// Has no value, so that no [`Frame::Peer`] can be built or decoded.
@@ -354,6 +362,7 @@ impl Frame {
         match self {
             Self::Hello(_) | Self::Welcome(_) | Self::Goodbye(_) => HANDSHAKE_VERSION,
             Self::Announce(_) | Self::Restore(_) => 8,
+            Self::Console | Self::GetLoad | Self::Load(_) => Load::VERSION_MIN,
             Self::Diagnostics(diagnostics) if !diagnostics.foreign_nodes.is_empty() => 8,
             _ if self.undo_status().is_some() => 9,
             _ => VERSION_MIN,
@@ -387,6 +396,8 @@ impl Frame {
             | Self::GetHistory { .. }
             | Self::GetDiagnostics
             | Self::GetClients
+            | Self::Console
+            | Self::GetLoad
             | Self::GetMetrics => true,
             _ => false,
         }

@@ -298,7 +298,7 @@ pub(super) enum Command {
     /// List or end the alarms for lost writes and those raised through the etcd API
     #[command(subcommand, after_help = alarm::EXAMPLES)]
     Alarm(alarm::Command),
-    /// Show the users and addresses that cause the load
+    /// Show the clients and the prefixes that cause the load
     #[command(after_help = top::EXAMPLES)]
     Top(top::TopArgs),
     /// Save every node's status, metrics and recent events, without keys or values

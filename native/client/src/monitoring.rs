@@ -3,14 +3,15 @@
 use crate::connection::Connection;
 use crate::error::{ClientError, unreachable};
 use crate::options::ConnectOptions;
+use futures_util::SinkExt as _;
 use raft_kv_net::clock::wall_time;
-use raft_kv_net::websocket::{Encoding, next_frame};
+use raft_kv_net::websocket::{self, Encoding, next_frame};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_protocol::request::{ClusterIdentity, Reply, Request, Status};
-use raft_kv_protocol::telemetry::ClientUsage;
 use raft_kv_protocol::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_protocol::telemetry::node_history::{Cursor, NodeHistory};
+use raft_kv_protocol::telemetry::{ClientUsage, Load};
 use raft_kv_protocol::wire::{Frame, RestoreRefusal, RestoreStep, Welcome};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -99,6 +100,28 @@ impl Monitor {
         match self.ask(&Frame::GetClients).await? {
             Frame::Clients(clients) => Ok(clients?),
             _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Fetches the node's load by client and by prefix. It needs the role `root`.
+    pub async fn load(&mut self) -> Result<Load, ClientError> {
+        if self.welcome.version < Load::VERSION_MIN {
+            return self.clients().await.map(Load::from);
+        }
+        match self.ask(&Frame::GetLoad).await? {
+            Frame::Load(load) => Ok(load?),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Has the node count this connection as a [console's](Frame::Console), if its release can.
+    pub async fn mark_as_console(&mut self) -> Result<(), ClientError> {
+        match &mut self.connection {
+            Some(Connection { socket, welcome }) if welcome.version >= Load::VERSION_MIN => {
+                let sent = socket.send(websocket::encode(&Frame::Console, Encoding::Binary)).await;
+                sent.map_err(|error| unreachable(&self.address, error.to_string()))
+            }
+            _ => Ok(()),
         }
     }
 

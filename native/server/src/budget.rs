@@ -21,7 +21,7 @@ use hashbrown::HashMap;
 use raft_kv_disk::throttle::Throttle;
 use raft_kv_net::clock::Clock;
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::telemetry::ClientUsage;
+use raft_kv_protocol::telemetry::ClientLoad;
 use raft_kv_protocol::time::Instant;
 use raft_kv_store::fair::{Flow, Ledger, Share};
 use std::cmp::Reverse;
@@ -152,14 +152,14 @@ impl MemoryBudget {
     }
 
     /// What the heaviest clients have used.
-    pub(crate) fn clients(&self) -> Vec<ClientUsage> {
+    pub(crate) fn clients(&self) -> Vec<ClientLoad> {
         self.state().consumers.report()
     }
 
     /// Names the client that has sent this node the most bytes.
     pub(crate) fn largest_sender(&self) -> String {
-        let largest = self.clients().into_iter().max_by_key(|client| client.received_bytes);
-        largest.map_or("a client of another node".to_owned(), |client| client.to_string())
+        let largest = self.clients().into_iter().max_by_key(|client| client.usage.received_bytes);
+        largest.map_or("a client of another node".to_owned(), |client| client.usage.to_string())
     }
 
     /// Counts work that the replica has done for `flow`.
@@ -247,7 +247,8 @@ impl MemoryBudget {
         // Load shedding has its own warning.
         if !self.memory.refuses_work()
             && self.shortage_throttle.allows()
-            && let Some(largest) = self.clients().into_iter().max_by_key(|it| it.memory_bytes)
+            && let Some(ClientLoad { usage: largest, .. }) =
+                self.clients().into_iter().max_by_key(|it| it.usage.memory_bytes)
         {
             warn!(
                 "a client has used up its share of the memory or of the writes, so its requests \

@@ -12,6 +12,7 @@ mod instruments;
 mod jobs;
 mod loader;
 pub(crate) mod observers;
+mod prefixes;
 mod quota_log;
 pub(crate) mod transcript;
 mod values;
@@ -147,7 +148,7 @@ impl Driver {
                 timeout,
                 clock.now(),
             ),
-            clients: Clients::new(&shared),
+            clients: Clients::new(&shared, clock.now()),
             transcript: Transcript::new(&shared.settings.identity, &configuration),
             shared,
             fatal,
@@ -350,6 +351,7 @@ impl Driver {
                     self.replica.step(now, Input::Backup(self.last_ticket));
                 }
                 Inbound::Position(reply) => _ = reply.send(Position::of(&self.replica)),
+                Inbound::Prefixes(reply) => _ = reply.send(self.clients.prefixes.report(now)),
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::Storage(input) => self.replica.step(now, input.into()),
                 Inbound::Fetched(fetched) => self.replica.step(now, Input::Fetched(fetched)),
@@ -398,6 +400,7 @@ impl Driver {
                 let ticket = self.last_ticket;
                 let kind = RequestKind::of(&request);
                 self.audit.on_request(ticket, &caller, &request);
+                self.clients.count(&request, kind, &responder);
                 self.replica.step(now, responder.input(ticket, caller.clone(), request));
                 self.instruments.on_request(kind);
                 self.clients.add_request(ticket, responder, kind);
@@ -454,6 +457,7 @@ impl Driver {
         }
         if now >= self.instruments.deadline() {
             self.instruments.poll(now, &self.replica.status());
+            self.clients.prefixes.advance(now);
         }
         self.instruments.on_effects(now, &events, self.replica.raft());
         cancelled.into_iter().for_each(|ticket| self.jobs.cancel(ticket));

@@ -21,6 +21,7 @@ use raft_kv_protocol::config::{Limits, Timing};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{EntryId, Ticket};
 use raft_kv_protocol::request::{Request, Response};
+use raft_kv_protocol::telemetry::Load;
 use raft_kv_protocol::wire::PeerId;
 use raft_kv_replica::storage::StorageInput;
 use raft_kv_replica::{Fetched, Input, JobResult};
@@ -55,6 +56,8 @@ pub enum Inbound {
     CloneState(oneshot::Sender<StateClone>),
     /// Asks for what the node announces.
     Position(oneshot::Sender<Position>),
+    /// Asks for the recent load by prefix.
+    Prefixes(oneshot::Sender<Load>),
     /// A job of the replica has finished.
     JobDone(JobResult),
     /// A report about the disk.
@@ -115,6 +118,13 @@ impl Inbox {
         let (reply, position) = oneshot::channel();
         self.send(Inbound::Position(reply)).await;
         position.await.ok()
+    }
+
+    /// The node's load without its clients, or `None` if the driver has stopped.
+    pub(crate) async fn prefixes(&self) -> Option<Load> {
+        let (reply, load) = oneshot::channel();
+        self.send(Inbound::Prefixes(reply)).await;
+        load.await.ok()
     }
 
     /// Creates the queues of a replica with these settings. The receiving half is for the driver.

@@ -12,7 +12,8 @@ use raft_kv_admin::routes::{self, NO_RESPONSE};
 use raft_kv_protocol::api::{Name, Secret};
 use raft_kv_protocol::error::{AuthError, Error};
 use raft_kv_protocol::id::{ClusterId, Index, NodeId};
-use raft_kv_protocol::wire::{Credentials, Frame, Hello, VERSION};
+use raft_kv_protocol::telemetry::Load;
+use raft_kv_protocol::wire::{Credentials, Frame, Hello, VERSION, Welcome};
 use socket::{Socket, SocketEvent};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -121,6 +122,7 @@ impl Pool {
             mode,
             failures: RefCell::default(),
             node: Cell::default(),
+            version: Cell::new(VERSION),
             socket: RefCell::default(),
             is_open: Cell::new(false),
             commit_index: Cell::default(),
@@ -213,6 +215,11 @@ impl Connection {
         }
     }
 
+    /// The protocol version of the open connection.
+    pub fn version(&self) -> u8 {
+        self.0.version.get()
+    }
+
     /// Why the connection is not open, once every way to its node has failed.
     pub fn failure(&self) -> Option<Failure> {
         let failures = self.0.failures.borrow();
@@ -246,6 +253,8 @@ struct Link {
     failures: RefCell<Vec<(bool, Failure)>>,
     /// The node that has answered the handshake of this attempt.
     node: Cell<Option<NodeId>>,
+    /// The protocol version that it speaks.
+    version: Cell<u8>,
     is_open: Cell<bool>,
     commit_index: Cell<Index>,
     /// The error with which a node has last refused the page's credentials, or their absence.
@@ -364,7 +373,7 @@ impl Link {
             Frame::Welcome(welcome) => {
                 self.pool.0.cluster.set(Some(welcome.cluster));
                 self.commit_index.set(welcome.commit_index);
-                self.node.set(Some(welcome.node));
+                self.on_welcome(&welcome);
                 let login = self.pool.0.login.borrow().clone();
                 if let Some((_, token)) = login.filter(|_| self.mode != Mode::Login) {
                     return self.send(&Frame::LogIn(Credentials::Token(token)));
@@ -372,7 +381,7 @@ impl Link {
             }
             Frame::LoggedIn(Ok(_) | Err(Error::Auth { reason: AuthError::NotEnabled })) => {}
             Frame::LoggedIn(Err(error)) => return self.on_rejected(&error),
-            Frame::Relayed(Ok(welcome)) => self.node.set(Some(welcome.node)),
+            Frame::Relayed(Ok(welcome)) => self.on_welcome(&welcome),
             Frame::Relayed(Err(reason)) => return self.fail(Some(Failure::Unreachable(reason))),
             _ => return self.refused("the handshake failed; check that this is a node"),
         }
@@ -387,6 +396,15 @@ impl Link {
         }
         self.is_open.set(true);
         (self.on_event)(Event::Opened { commit_index: self.commit_index.get() });
+    }
+
+    /// Notes which node has answered, and has it count the page apart from its other clients.
+    fn on_welcome(&self, welcome: &Welcome) {
+        self.node.set(Some(welcome.node));
+        self.version.set(welcome.version);
+        if welcome.version >= Load::VERSION_MIN {
+            self.send(&Frame::Console);
+        }
     }
 
     fn on_frame(self: &Rc<Self>, frame: Frame) {

@@ -106,7 +106,8 @@ impl Dashboard {
         let rows = state.as_ref().map(|state| nodes::rows(state, source.history(), now, selected));
         self.nodes.show(rows.unwrap_or_default())?;
         self.draw_logs(source)?;
-        self.incident.show(lists::latest_incident(past, clock, source.feed().map(|_| now)))?;
+        let live_now = source.feed().map(|_| now);
+        self.incident.show(lists::latest_incident(past, &source.health(), clock, live_now))?;
         self.details.show(selected.map_or(Vec::new(), |id| node::draw(state.as_ref(), id)))?;
 
         let nodes: Vec<NodeId> = state.iter().flat_map(|it| &it.members).map(|it| it.id).collect();

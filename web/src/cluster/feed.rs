@@ -1,11 +1,11 @@
 //! Follows a running cluster: streams each member's status reports, and polls its diagnostics, its
-//! history, its log and its clients.
+//! history, its log and its load.
 
 use super::connection::{Connection, Event, LoginState, Pool};
-use super::model::clients::Clients;
 use super::model::format;
 use super::model::logs::LogSampler;
 use super::model::node_history::NodeHistories;
+use super::model::top::Top;
 use super::seed::Seed;
 use super::traffic::Traffic;
 use crate::browser::dom;
@@ -13,6 +13,7 @@ use raft_kv_admin::health::{Failure, Health, Observer, capitalize};
 use raft_kv_admin::routes::NO_RESPONSE;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::request::{Reply, Request};
+use raft_kv_protocol::telemetry::Load;
 use raft_kv_protocol::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_protocol::time::{Instant, UnixTime};
 use raft_kv_protocol::wire::Frame;
@@ -38,8 +39,8 @@ pub(super) struct Feed {
     pub(super) observer: Observer,
     /// The nodes' histories.
     pub(super) history: NodeHistories,
-    /// The nodes' clients. They are polled only while this is set.
-    pub(super) clients: Option<Clients>,
+    /// The nodes' load. It is polled only while this is set.
+    pub(super) top: Option<Top>,
     /// The ends of the nodes' logs.
     pub(super) logs: LogSampler,
     /// The messages for the stage.
@@ -104,7 +105,7 @@ impl Feed {
             pool: Pool::new(seed),
             observer: Observer::default(),
             history: NodeHistories::default(),
-            clients: None,
+            top: None,
             logs: LogSampler::default(),
             traffic: Traffic::default(),
             discovery: None,
@@ -151,7 +152,10 @@ impl Feed {
             (_, Event::Frame(Frame::History(update)), Poll::SentAt(sent_at)) => {
                 let is_first = self.history.cursor(node).is_none();
                 self.history.add(node, *update, sent_at..=received_at);
-                match self.clients {
+                match self.top {
+                    Some(_) if endpoint.queries.version() >= Load::VERSION_MIN => {
+                        endpoint.queries.send(&Frame::GetLoad);
+                    }
                     Some(_) => endpoint.queries.send(&Frame::GetClients),
                     None => endpoint.poll = Poll::Idle,
                 }
@@ -159,7 +163,15 @@ impl Feed {
             }
             (_, Event::Frame(Frame::Clients(result)), _) => {
                 endpoint.poll = Poll::Idle;
-                self.clients.iter_mut().for_each(|it| it.add(node, received_at, result.clone()));
+                if let Some(top) = &mut self.top {
+                    top.add(node, received_at, result.map(Load::from));
+                }
+            }
+            (_, Event::Frame(Frame::Load(result)), _) => {
+                endpoint.poll = Poll::Idle;
+                if let Some(top) = &mut self.top {
+                    top.add(node, received_at, result);
+                }
             }
             (_, Event::Frame(Frame::Response { response, .. }), _) => {
                 let excerpt =
@@ -219,6 +231,7 @@ impl Feed {
         // The next user must not see the keys of this one.
         if self.pool.login_state() != LoginState::Accepted {
             self.logs.excerpts.clear();
+            self.top.iter_mut().for_each(|top| *top = Top::default());
         }
         if self.advanced_ms - self.polled_ms < POLL_INTERVAL_MS {
             return;

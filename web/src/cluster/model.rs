@@ -1,4 +1,4 @@
-//! The clients and the past of a real cluster, derived from its nodes' reports without any I/O.
+//! The load and the past of a real cluster, derived from its nodes' reports without any I/O.
 //!
 //! ```text
 //! history -> events -> elections, outages -> incidents, roles -> replay
@@ -8,7 +8,6 @@
 //!
 //! The present state and its health come from [`raft_kv_admin::health`], which `raft-cli` shares.
 
-pub mod clients;
 pub mod elections;
 pub mod events;
 pub mod format;
@@ -17,6 +16,8 @@ pub mod load;
 pub mod log_tail;
 pub mod logs;
 pub mod node_history;
+pub mod outages;
 pub mod replay;
 pub mod roles;
+pub mod top;
 pub mod window;

@@ -12,6 +12,8 @@ pub(super) enum View {
     Checks,
     Clients,
     Keys,
+    /// A section of the runbook.
+    Runbook,
 }
 
 /// What an address asks for.
@@ -39,6 +41,7 @@ impl<'a> Route<'a> {
         let view = match name {
             "checks" => View::Checks,
             "clients" => View::Clients,
+            "runbook" => View::Runbook,
             "node" => View::Overview(number.map(NodeId)),
             _ if name.starts_with("keys") => View::Keys,
             _ => View::Overview(None),

@@ -6,9 +6,9 @@ use super::fork::Fork;
 use super::indicator::HealthIndicator;
 use super::keys::controller::KeyBrowser;
 use super::login::Login;
-use super::model::clients::Clients;
 use super::model::format;
-use super::panels::{checks, clients};
+use super::model::top::Top;
+use super::panels::{checks, runbook, top};
 use super::player::Player;
 use super::recording::Recording;
 use super::route::{self, Route, View};
@@ -20,6 +20,7 @@ use crate::browser::patch::Region;
 use crate::browser::tab::Tab;
 use crate::browser::{address, notice};
 use crate::simulation::trace;
+use raft_kv_admin::load::Measure;
 use raft_kv_protocol::time::Instant;
 use std::rc::Rc;
 use web_sys::Element;
@@ -42,6 +43,10 @@ pub struct ClusterTab {
     player: Player,
     checks: Region,
     clients: Region,
+    prefixes: Region,
+    /// The order of those two tables.
+    sorted_by: Measure,
+    runbook: Region,
     /// The time that the address asks to replay, until the histories have arrived.
     linked_replay: Option<Instant>,
     login: Handle<Login>,
@@ -70,7 +75,10 @@ impl Tab for ClusterTab {
             dashboard: Dashboard::new(&root)?,
             player: Player::new(&root)?,
             checks: Region::new(dom::find(&root, "#health-checks ul")?),
-            clients: Region::new(dom::find(&root, "#clients tbody")?),
+            clients: Region::new(dom::find(&root, "#top-clients")?),
+            prefixes: Region::new(dom::find(&root, "#top-prefixes")?),
+            sorted_by: Measure::default(),
+            runbook: Region::new(dom::find(&root, "#runbook")?),
             linked_replay: None,
             login: Login::mount(&root)?,
             keys: KeyBrowser::mount(&root)?,
@@ -88,6 +96,14 @@ impl Tab for ClusterTab {
         let Route { attach, path, view, replay } = Route::parse(path);
         if let Some(link) = path.strip_prefix("keys").map(str::to_owned) {
             self.keys.update(move |keys| keys.open(&link));
+        }
+        if view == View::Runbook {
+            let section = runbook::section(path.strip_prefix("runbook/").unwrap_or("runbook"));
+            if section.is_none() {
+                notice::show("The runbook has no such section.")?;
+            }
+            self.runbook.show(section.unwrap_or_default())?;
+            self.root.scroll_into_view();
         }
         (self.view, self.linked_replay) = (Some(view), replay);
         self.player.stop_replay();
@@ -123,6 +139,10 @@ impl Tab for ClusterTab {
                 return self.lay_out();
             }
             ("keys", Ok(index)) => self.keys.update(move |keys| keys.action(index)),
+            ("sort", _) => {
+                self.sorted_by = Measure::named(argument).unwrap_or_default();
+                return self.refresh();
+            }
             ("range", _) => {
                 self.dashboard.select_range(argument)?;
                 return self.refresh();
@@ -245,9 +265,9 @@ impl ClusterTab {
         self.root.set_attribute("data-source", kind)?;
         match &mut self.source {
             Some(Source::Live(feed)) if self.view == Some(View::Clients) => {
-                feed.clients.get_or_insert_with(Clients::default);
+                feed.top.get_or_insert_with(Top::default);
             }
-            Some(Source::Live(feed)) => feed.clients = None,
+            Some(Source::Live(feed)) => feed.top = None,
             _ if matches!(self.view, Some(View::Clients | View::Keys)) => {
                 self.view = Some(View::Overview(None));
             }
@@ -263,6 +283,7 @@ impl ClusterTab {
             let link = dom::find(&self.root, &format!("nav [href='{link}']"))?;
             dom::set_flag(&link, "aria-current", is_shown)?;
         }
+        dom::set_hidden(&dom::find(&self.root, "#runbook")?, self.view != Some(View::Runbook))?;
         let shows_keys = self.view == Some(View::Keys);
         self.keys.update(move |keys| keys.set_visible(shows_keys));
         self.show_health()?;
@@ -321,16 +342,16 @@ impl ClusterTab {
             }
             View::Checks => self.checks.show(checks::draw(&source.health())),
             View::Clients => {
-                let Some(all) = source.feed().and_then(|it| it.clients.as_ref()) else {
+                let Some(load) = source.feed().and_then(|it| it.top.as_ref()) else {
                     return Ok(());
                 };
-                dom::set_text(
-                    &find("#clients-remark")?,
-                    &clients::remark(all, source.state().as_ref(), now),
-                );
-                self.clients.show(clients::rows(all, now))
+                let measurements = load.measurements(now);
+                let remark = top::remark(load, &measurements, source.state().as_ref());
+                dom::set_text(&find("#clients-remark")?, &remark);
+                self.prefixes.show(top::prefixes(&measurements, self.sorted_by))?;
+                self.clients.show(top::clients(&measurements, self.sorted_by))
             }
-            View::Keys => Ok(()),
+            View::Keys | View::Runbook => Ok(()),
         }
     }
 

@@ -124,7 +124,7 @@ fn draw_everything(Recording { observer, history, end, .. }: &Recording) {
     let (series, incidents) = (&load::series(history, window, &scope), &past.incidents);
     let (latest, pointer) = (series.last(), Some(0.25));
     Charts { window, clock, series, latest, incidents, node: None, cursor: None, pointer }.draw();
-    lists::latest_incident(&past, clock, Some(*end));
+    lists::latest_incident(&past, &Health::unknown("", ""), clock, Some(*end));
     lists::events(&past.events, None, clock);
     for incident in incidents {
         let mut replay = Replay::before(past.clone(), incident);

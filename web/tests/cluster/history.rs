@@ -1,16 +1,22 @@
 //! Merging the nodes' histories: order, elections, roles and load.
 
-use crate::support::{NOW, failover_events, follows, node_history, past_of, record, run, sample};
+use crate::support::{
+    NOW, failover_events, follows, health_of, node_history, past_of, record, run, sample,
+};
+use raft_kv_admin::health::Health;
 use raft_kv_consensus::{Configuration, Event, Member, StepDownReason};
 use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
 use raft_kv_protocol::telemetry::mass_delete::MassDelete;
 use raft_kv_protocol::telemetry::node_history::{NodeEvent, NodeHistory, Sample};
 use raft_kv_protocol::time::{Instant, UnixTime};
+use raft_web::cluster::model::format::Clock;
 use raft_web::cluster::model::incidents::Kind;
 use raft_web::cluster::model::load;
 use raft_web::cluster::model::node_history::NodeHistories;
 use raft_web::cluster::model::replay::{Past, Replay};
 use raft_web::cluster::model::window::Window;
+use raft_web::cluster::panels::lists;
+use raft_web::render::vnode::VNode;
 use raft_web::simulation::role::Role;
 use std::rc::Rc;
 use std::time::Duration;
@@ -229,8 +235,49 @@ fn outage_has_its_time_its_length_and_what_came_before() {
     assert_eq!((outage.at, &*outage.title), (Instant(20_000_000), "All nodes were down for 20 s"));
     assert_eq!(outage.pause, Some(Duration::from_secs(30)));
     let reason = "Nodes 1, 2 and 3 stopped without a shutdown. The load was 15 writes and 0 reads \
-                  per second. The last event, 19 s earlier: Node 3 ";
+                  per second. The last other event, 19 s earlier: Node 3 ";
     assert!(outage.reason.starts_with(reason), "{}", outage.reason);
+}
+
+fn card(past: &Past, health: &Health) -> String {
+    lists::latest_incident(past, health, Clock::Elapsed, None).iter().map(VNode::print).collect()
+}
+
+#[test]
+fn each_node_of_an_outage_has_its_own_times() {
+    let mut history = failover([0, 0]);
+    let started = NodeEvent::Started { version: "1".into(), term: Term(1) };
+    for (node, stop_ms, start_ms) in [(1, 10_000, 52_000), (3, 40_000, 55_000)] {
+        let mut events = if node == 3 { failover_events()[1].clone() } else { Vec::new() };
+        events.extend([
+            (stop_ms, NodeEvent::Stopped { is_clean: false }),
+            (start_ms, started.clone()),
+        ]);
+        history.add(NodeId(node), node_history(0, &events), NOW..=NOW);
+    }
+    let card = card(&past_of(&history), &Health::unknown("", ""));
+    for text in [
+        "A majority was down for 12 s",
+        "Node 1 was down for 42 s, from 00:00:10 to 00:00:52.",
+        "Node 3 was down for 15 s, from 00:00:40 to 00:00:55.",
+        "The last other event, 29 s earlier: Node 3 ",
+    ] {
+        assert!(card.contains(text), "{text:?} is not in {card}");
+    }
+}
+
+#[test]
+fn without_a_quorum_neither_the_card_nor_a_check_says_that_writes_are_fine() {
+    for (second_fault, title) in
+        [("crash-3", "A majority is out of reach"), ("split-3", "took over from node 1")]
+    {
+        let recording = record(&run(&format!("6000000-crash-1~20000000-{second_fault}"), 40));
+        let health = health_of(&recording);
+        let card = card(&past_of(&recording.history), &health);
+        assert!(card.contains(title) && card.contains("Writes are failing"), "{card}");
+        let (_, writes) = health.checks.iter().find(|(name, _)| *name == "writes").unwrap();
+        assert_eq!(writes.sentence(), "Writes do not succeed; see the check \"quorum\".");
+    }
 }
 
 #[test]
@@ -240,7 +287,7 @@ fn only_the_loss_of_a_majority_is_an_outage() {
         incidents.filter(|it| it.kind == Kind::Outage).map(|it| it.title).collect::<Vec<_>>()
     };
     assert_eq!(outages([(10, 12), (20, 22), (30, 32)]), [""; 0]);
-    assert_eq!(outages([(10, 25), (20, 28), (30, 32)]), ["Nodes 1 and 2 were down for 5 s"]);
+    assert_eq!(outages([(10, 25), (20, 28), (30, 32)]), ["A majority was down for 5 s"]);
 }
 
 #[test]
@@ -265,7 +312,7 @@ fn node_that_is_still_down_counts_towards_an_outage() {
     let stopped = NodeEvent::Stopped { is_clean: false };
     history.add(NodeId(1), node_history(0, &[(10_000, stopped), (20_000, started)]), NOW..=NOW);
     history.add(NodeId(2), node_history(0, &[(1_000, follows(1, 1)), (5_000, lost)]), NOW..=NOW);
-    assert_eq!(past_of(&history).incidents[0].title, "Nodes 1 and 3 were out of reach for 10 s");
+    assert_eq!(past_of(&history).incidents[0].title, "A majority was out of reach for 10 s");
 }
 
 #[test]

@@ -58,7 +58,7 @@ impl Viewer {
         *excerpt
     }
 
-    /// The cells of node 3. An entry that it does not know to be committed is in brackets.
+    /// The cells of node 3. An entry that is not known to be committed is in brackets.
     fn third_row(&self) -> String {
         let (observer, options) = (self.observer(), ViewOptions::DEFAULT);
         let scene = logs::scene(observer.state().as_ref(), &self.sampler, &options);
@@ -89,9 +89,9 @@ fn dead_node_keeps_what_it_was_seen_or_is_known_to_store_and_then_catches_up() {
     let (mut early, mut late) = (Viewer::new(commands), Viewer::new(commands));
     early.tick(4);
     early.tick(11);
-    assert_eq!(early.third_row(), "[no-op] [set x]");
+    assert_eq!(early.third_row(), "no-op set x");
     late.tick(11);
-    assert_eq!(late.third_row(), "[no-op] [set x] ? ? ? ? ? ?");
+    assert_eq!(late.third_row(), "no-op set x ? ? ? ? ? ?");
     late.tick(16);
     assert_eq!(late.third_row(), "no-op set x set y");
 }

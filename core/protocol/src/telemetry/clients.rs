@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::time::Duration;
 
 /// The use of one node by one user at one address. The totals run from its first connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,27 +29,6 @@ pub struct ClientUsage {
 }
 
 impl ClientUsage {
-    /// The same, with rates per second in place of the totals. `earlier` is the same node's report
-    /// of `elapsed` ago.
-    #[must_use]
-    pub fn per_second(&self, earlier: &[Self], elapsed: Duration) -> Self {
-        let earlier = earlier.iter().find(|it| {
-            (&it.user, it.needs_login, &it.address) == (&self.user, self.needs_login, &self.address)
-        });
-        let rate = |total: fn(&Self) -> u64| {
-            let added = total(self).saturating_sub(earlier.map_or(0, total));
-            (added as f64 / elapsed.as_secs_f64()).round() as u64
-        };
-        Self {
-            requests: rate(|it| it.requests),
-            received_bytes: rate(|it| it.received_bytes),
-            sent_bytes: rate(|it| it.sent_bytes),
-            work: rate(|it| it.work),
-            refusals: rate(|it| it.refusals),
-            ..self.clone()
-        }
-    }
-
     /// A rough sum of all its costs, by which clients are ranked.
     pub fn weight(&self) -> u64 {
         let (requests, work) = (self.requests.saturating_mul(4_096), self.work.saturating_mul(64));

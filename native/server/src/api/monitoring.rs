@@ -28,6 +28,7 @@ use raft_kv_net::websocket::Dialect;
 use raft_kv_protocol::api::{Backups, Caller};
 use raft_kv_protocol::error::{Error, Limit};
 use raft_kv_protocol::request::{Reply, Request, Stall, Status, Wait};
+use raft_kv_protocol::telemetry::Load;
 use raft_kv_protocol::telemetry::bundle::{CertificateStatus, Diagnostics};
 use raft_kv_protocol::telemetry::node_history::{Alarm, Cursor};
 use raft_kv_protocol::time::UnixTime;
@@ -79,8 +80,10 @@ pub(crate) enum Query {
     Diagnostics,
     /// The text of `/metrics`.
     Metrics,
-    /// What the clients use.
+    /// What the clients use, in the form of release 0.4.
     Clients,
+    /// The load by client and by prefix.
+    Load,
 }
 
 /// Builds the response to `query`, with its charge.
@@ -91,11 +94,19 @@ pub(crate) async fn answer(
     dialect: Dialect,
 ) -> Result<(Message, Charge), Error> {
     let status = if matches!(query, Query::Metrics) { status(api).await } else { None };
+    let prefixes = if matches!(query, Query::Load) { api.inbox.prefixes().await } else { None };
     let api = api.clone();
     let report = move || {
         let frame = match query {
             Query::History(since) => Frame::History(Box::new(api.metrics.history.since(since))),
-            Query::Clients => Frame::Clients(Ok(api.budget.clients())),
+            Query::Clients => {
+                let clients = api.budget.clients().into_iter().filter(|client| !client.is_console);
+                Frame::Clients(Ok(clients.map(|client| client.usage).collect()))
+            }
+            Query::Load => {
+                let load = prefixes.ok_or(Error::Unavailable);
+                Frame::Load(load.map(|load| Load { clients: api.budget.clients(), ..load }))
+            }
             Query::Diagnostics => Frame::Diagnostics(Box::new(diagnostics(&api))),
             Query::Metrics => Frame::Metrics(render(api, status)),
         };

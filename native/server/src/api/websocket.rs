@@ -1,7 +1,8 @@
 //! The WebSocket client protocol: pipelined requests, with responses in any order, and one watch
 //! stream per connection.
 //!
-//! Every frame but a log-in passes one gate, which requires a log-in and charges the account.
+//! Every frame that asks for something passes one gate, which requires a log-in and charges the
+//! account.
 //! The limits on requests in flight apply backpressure: at a limit, the connection is not read
 //! until responses have been sent.
 
@@ -364,6 +365,10 @@ impl<'a> Connection<'a> {
                 let reason = "an observer cannot send frames; use another connection";
                 return Err(ConnectionError::Protocol(invalid(reason)));
             }
+            Frame::Console => {
+                self.account = self.current_account.mark_as_console();
+                return self.pings.count();
+            }
             frame if self.is_relayed && frame.can_be_relayed() => frame,
             _ if self.is_relayed => {
                 let reason = "this frame cannot be relayed; use another connection";
@@ -514,6 +519,10 @@ impl<'a> Connection<'a> {
             Frame::GetClients => match self.api.auth.require_root(&self.caller).await {
                 Ok(()) => Ok(Query::Clients),
                 Err(error) => return self.feed(socket, Frame::Clients(Err(error))).await,
+            },
+            Frame::GetLoad => match self.api.auth.require_root(&self.caller).await {
+                Ok(()) => Ok(Query::Load),
+                Err(error) => return self.feed(socket, Frame::Load(Err(error))).await,
             },
             Frame::Relay { .. } if !self.in_flight.is_empty() || self.watch.is_some() => {
                 Err(invalid("a connection with requests or watches cannot be relayed; use another"))

@@ -33,16 +33,28 @@ struct Inner {
 
 impl Account {
     pub(crate) fn open(budget: &Arc<MemoryBudget>, connection: &Usage, tenant: Tenant) -> Self {
+        Self::open_as(budget, connection, tenant, false)
+    }
+
+    fn open_as(
+        budget: &Arc<MemoryBudget>,
+        connection: &Usage,
+        tenant: Tenant,
+        is_console: bool,
+    ) -> Self {
         let flow = Flow { tenant: tenant.id(connection.source()), connection: connection.id() };
         let mut state = budget.state();
-        let consumer = state.consumers.get(tenant, connection.source());
+        let consumer = state.consumers.get(tenant, connection.source(), is_console);
         let owner = Owner {
             connection: connection.clone(),
             consumer: consumer.clone(),
             accounts: 0,
             reserved_at: 0,
         };
-        state.owners.entry(flow).or_insert(owner).accounts += 1;
+        let owner = state.owners.entry(flow).or_insert(owner);
+        owner.accounts += 1;
+        // A connection keeps its flow when it turns out to be a console's.
+        owner.consumer = consumer.clone();
         let (budget, connection) = (budget.clone(), connection.clone());
         Self(Arc::new(Inner { budget, flow, connection, consumer, converting: Mutex::new(()) }))
     }
@@ -264,9 +276,18 @@ impl CurrentAccount {
     pub(crate) fn switch(&self, tenant: Tenant, permit: &ConnectionPermit) -> Account {
         let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if current.0.consumer.tenant != tenant {
-            *current = Account::open(current.budget(), permit.usage(), tenant);
+            let is_console = current.0.consumer.is_console;
+            *current = Account::open_as(current.budget(), permit.usage(), tenant, is_console);
             permit.set_owner(current.0.flow.tenant, current.0.consumer.usage().to_string());
         }
+        current.clone()
+    }
+
+    /// Counts the connection's load as a console's from now on, and returns its new account.
+    pub(crate) fn mark_as_console(&self) -> Account {
+        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let tenant = current.0.consumer.tenant.clone();
+        *current = Account::open_as(current.budget(), current.connection(), tenant, true);
         current.clone()
     }
 }

@@ -4,7 +4,7 @@ use crate::budget::slice::Turns;
 use crate::net::limits::NO_LOGIN;
 use hashbrown::HashMap;
 use raft_kv_protocol::api::Name;
-use raft_kv_protocol::telemetry::ClientUsage;
+use raft_kv_protocol::telemetry::{ClientLoad, ClientUsage};
 use std::cmp::Reverse;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
@@ -12,8 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::Mutex;
 
-/// How many clients are reported, and how many are kept after their last connection has closed.
-const CLIENTS_MAX: usize = 256;
+/// How many clients are kept after their last connection has closed.
+const FORMER_MAX: usize = 256;
+
+/// How many clients are reported.
+const REPORTED_MAX: usize = 2_048;
 
 /// Between whom the node is shared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -39,11 +42,14 @@ impl Tenant {
     }
 }
 
-/// One tenant at one address. The counters are those of [`ClientUsage`].
+/// One tenant at one address. The counters are those of [`ClientLoad`].
 #[derive(Debug, Default)]
 pub(crate) struct Consumer {
     pub(crate) tenant: Tenant,
     address: String,
+    pub(super) is_console: bool,
+    pub(crate) reads: AtomicU64,
+    pub(crate) writes: AtomicU64,
     requests: AtomicU64,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
@@ -75,6 +81,11 @@ impl Consumer {
         self.sent_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
+    fn load(&self) -> ClientLoad {
+        let (reads, writes) = (self.reads.load(Relaxed), self.writes.load(Relaxed));
+        ClientLoad { usage: self.usage(), is_console: self.is_console, reads, writes }
+    }
+
     pub(super) fn usage(&self) -> ClientUsage {
         ClientUsage {
             user: if let Tenant::User(name) = &self.tenant { Some(name.to_string()) } else { None },
@@ -94,38 +105,51 @@ impl Consumer {
 /// The connected clients, which the limit on connections bounds, and the heaviest former ones.
 #[derive(Debug, Default)]
 pub(super) struct Consumers {
-    all: HashMap<(Tenant, IpAddr), Arc<Consumer>>,
+    /// By tenant, address, and whether the client is a console.
+    all: HashMap<(Tenant, IpAddr, bool), Arc<Consumer>>,
     threads: HashMap<u64, Arc<Threads>>,
     /// The number of clients after the table was last pruned.
     kept: usize,
 }
 
 impl Consumers {
-    pub(super) fn get(&mut self, tenant: Tenant, address: IpAddr) -> Arc<Consumer> {
-        if self.all.len() > self.kept + CLIENTS_MAX {
+    pub(super) fn get(
+        &mut self,
+        tenant: Tenant,
+        address: IpAddr,
+        is_console: bool,
+    ) -> Arc<Consumer> {
+        if self.all.len() > self.kept + FORMER_MAX {
             let mut gone: Vec<_> =
                 self.all.extract_if(|_, it| Arc::strong_count(it) == 1).collect();
             gone.sort_by_cached_key(|(_, consumer)| Reverse(consumer.usage().weight()));
-            self.all.extend(gone.into_iter().take(CLIENTS_MAX));
+            self.all.extend(gone.into_iter().take(FORMER_MAX));
             self.threads.retain(|_, threads| Arc::strong_count(threads) > 1);
             self.kept = self.all.len();
         }
         let threads = self.threads.entry(tenant.id(address)).or_default().clone();
-        let entry = self.all.entry((tenant.clone(), address));
-        let new =
-            || Consumer { tenant, threads, address: address.to_string(), ..Consumer::default() };
+        let entry = self.all.entry((tenant.clone(), address, is_console));
+        let new = || Consumer {
+            tenant,
+            threads,
+            address: address.to_string(),
+            is_console,
+            ..Consumer::default()
+        };
         entry.or_insert_with(|| Arc::new(new())).clone()
     }
 
     /// Half of the report goes to the clients that hold the most now, and half to past use.
-    pub(super) fn report(&self) -> Vec<ClientUsage> {
-        let all = self.all.values().map(|consumer| consumer.usage());
-        let mut clients: Vec<_> = all.filter(|client| client.weight() > 0).collect();
-        clients.sort_by_key(|client| Reverse((client.memory_bytes, client.weight())));
-        if let Some(rest) = clients.get_mut(CLIENTS_MAX / 2..) {
-            rest.sort_by_key(|client| Reverse(client.weight()));
+    pub(super) fn report(&self) -> Vec<ClientLoad> {
+        let all = self.all.values().map(|consumer| consumer.load());
+        let mut clients: Vec<_> = all.filter(|client| client.usage.weight() > 0).collect();
+        clients.sort_by_key(|ClientLoad { usage, is_console, .. }| {
+            (*is_console, Reverse((usage.memory_bytes, usage.weight())))
+        });
+        if let Some(rest) = clients.get_mut(REPORTED_MAX / 2..) {
+            rest.sort_by_key(|client| (client.is_console, Reverse(client.usage.weight())));
         }
-        clients.truncate(CLIENTS_MAX);
+        clients.truncate(REPORTED_MAX);
         clients
     }
 }
@@ -137,11 +161,24 @@ mod tests {
     #[test]
     fn many_light_clients_neither_fill_the_table_nor_hide_a_heavy_one() {
         let mut consumers = Consumers::default();
-        consumers.get(Tenant::User("heavy".into()), [10, 0, 0, 1].into()).count_received(9, 0);
+        consumers
+            .get(Tenant::User("heavy".into()), [10, 0, 0, 1].into(), false)
+            .count_received(9, 0);
         for host in 0..5_000_u32 {
-            consumers.get(Tenant::NoLogin, host.to_be_bytes().into()).count_received(1, 0);
+            consumers.get(Tenant::NoLogin, host.to_be_bytes().into(), false).count_received(1, 0);
         }
-        assert!(consumers.all.len() <= 2 * CLIENTS_MAX + 1);
-        assert_eq!(consumers.report()[0].user.as_deref(), Some("heavy"));
+        assert!(consumers.all.len() <= 2 * FORMER_MAX + 1);
+        assert_eq!(consumers.report()[0].usage.user.as_deref(), Some("heavy"));
+    }
+
+    #[test]
+    fn console_is_counted_apart_from_a_client_at_its_address() {
+        let mut consumers = Consumers::default();
+        for (is_console, requests) in [(true, 9), (false, 2)] {
+            let consumer = consumers.get(Tenant::Address, [10, 0, 0, 1].into(), is_console);
+            consumer.count_received(requests, 0);
+        }
+        let rows = consumers.report().into_iter().map(|it| (it.is_console, it.usage.requests));
+        assert_eq!(Vec::from_iter(rows), [(false, 2), (true, 9)]);
     }
 }

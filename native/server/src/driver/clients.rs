@@ -3,16 +3,19 @@
 use super::Shared;
 use crate::budget::{Account, Charge, MemoryBudget};
 use crate::driver::instruments::RequestKind;
+use crate::driver::prefixes::Prefixes;
 use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink};
 use hashbrown::HashMap;
 use raft_kv_protocol::api::{Read, WatchEvent, WatchResponse, Write};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
 use raft_kv_protocol::request::{Request, Response};
+use raft_kv_protocol::time::Instant;
 use raft_kv_store::fair::{Demand, Flow, Holder, Purpose, share_max};
 use raft_kv_store::{Accounts, Framing};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::task::JoinSet;
 
 /// A reply up to this size may count as part of its request, so that it does not wait behind lists.
@@ -27,6 +30,7 @@ pub(super) struct Clients {
     inbox: Inbox,
     requests: HashMap<Ticket, (Responder, RequestKind, Reservation)>,
     streams: HashMap<Ticket, Stream>,
+    pub(super) prefixes: Prefixes,
 }
 
 #[derive(Debug)]
@@ -82,13 +86,26 @@ impl Reservation {
 }
 
 impl Clients {
-    pub(super) fn new(shared: &Shared) -> Self {
+    pub(super) fn new(shared: &Shared, now: Instant) -> Self {
         Self {
             budget: shared.budget.clone(),
             inbox: shared.inbox.clone(),
             requests: HashMap::new(),
             streams: HashMap::new(),
+            prefixes: Prefixes::new(now),
         }
+    }
+
+    /// Adds a request to the load of its client and of its keys, unless it is the node's own.
+    pub(super) fn count(&mut self, request: &Request, kind: RequestKind, responder: &Responder) {
+        let Some((charge, _)) = responder.payer() else { return };
+        let consumer = charge.account().consumer();
+        match kind {
+            RequestKind::Read => consumer.reads.fetch_add(1, Relaxed),
+            RequestKind::Write => consumer.writes.fetch_add(1, Relaxed),
+            RequestKind::Other => return,
+        };
+        self.prefixes.on_request(request);
     }
 
     pub(super) fn add_request(&mut self, ticket: Ticket, responder: Responder, kind: RequestKind) {
@@ -115,6 +132,9 @@ impl Clients {
     ) {
         let Some((responder, kind, reservation)) = self.requests.remove(&ticket) else { return };
         observe(kind, &response);
+        if let (Ok(reply), Some(_)) = (&response, responder.payer()) {
+            self.prefixes.on_reply(reply);
+        }
         // A wait for memory has counted its own refusal.
         if let (Err(Error::Overloaded { .. }), None) = (&response, &reservation.waiting)
             && let Some((charge, _)) = responder.payer()

@@ -3,11 +3,12 @@
 use super::elections::Election;
 use super::events::ClusterEvent;
 use super::node_history::NodeHistories;
+use super::outages::{self, Downtime, Outage, Stop};
 use super::window::Window;
 use super::{format, load};
 use raft_kv_admin::health::{capitalize, list_nodes};
 use raft_kv_consensus::Event;
-use raft_kv_protocol::id::{NodeId, Term};
+use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::order::Order as _;
 use raft_kv_protocol::telemetry::mass_delete::MassDelete;
 use raft_kv_protocol::telemetry::node_history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, NodeEvent};
@@ -20,9 +21,6 @@ const LOAD_BEFORE: Duration = Duration::from_secs(10);
 
 /// It names the last event, if that was at most this long before.
 const EVENT_BEFORE: Duration = Duration::from_mins(10);
-
-/// The most outages that are described. They are the latest.
-const OUTAGES_MAX: usize = 200;
 
 /// Something that has kept a cluster from serving, or has put its data at risk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +39,8 @@ pub struct Incident {
     pub reason: String,
     /// How long writes were paused.
     pub pause: Option<Duration>,
+    /// In an outage, the time for which each voter was down.
+    pub downtimes: Vec<Downtime>,
 }
 
 /// The kinds of [`Incident`].
@@ -74,15 +74,6 @@ impl Kind {
     }
 }
 
-/// A time in which the running voters were no majority.
-struct Outage<'a> {
-    window: Window,
-    /// Each stopped voter, with the event that shows its stop, and that event's index.
-    stops: BTreeMap<NodeId, (usize, &'a ClusterEvent)>,
-    /// The longest time in which no voter ran, if there was one.
-    all_down: Option<Duration>,
-}
-
 /// The incidents of a cluster that now has these `voters`, oldest first.
 pub fn find(
     events: &[ClusterEvent],
@@ -90,16 +81,17 @@ pub fn find(
     history: &NodeHistories,
     voters: &[NodeId],
 ) -> Vec<Incident> {
-    let (outages, mut incidents) = (outages(events, history, voters), Vec::new());
-    for (index, outage) in outages.iter().enumerate().rev().take(OUTAGES_MAX) {
+    let (outages, mut incidents) = (outages::find(events, history, voters), Vec::new());
+    for (index, found) in outages.iter().enumerate().rev() {
         let next = outages.get(index + 1).map_or(Instant::MAX, |next| next.window.from);
         // An election of which the outage is the cause has begun by the outage's end.
         let ends_it = |it: &Election| {
-            (outage.window.until..next).contains(&it.at)
-                && (it.pause.is_none() || it.started_at <= outage.window.until)
+            found.is_over
+                && (found.window.until..next).contains(&it.at)
+                && (it.pause.is_none() || it.started_at <= found.window.until)
         };
         let election = elections.iter().position(ends_it).map(|index| elections.remove(index));
-        incidents.push(outage.describe(election, events, history));
+        incidents.push(outage(found, election, events, history));
     }
     incidents.extend(restores(events, &mut elections));
     incidents.extend(crash_loops(events));
@@ -112,6 +104,7 @@ pub fn find(
         title: election.title(),
         pause: election.pause,
         reason: election.reason,
+        downtimes: Vec::new(),
     }));
     incidents.order_by(|incident| incident.at);
     incidents
@@ -120,7 +113,16 @@ pub fn find(
 impl Incident {
     /// An incident that is listed under its end, and has not paused writes by itself.
     fn new(kind: Kind, [started_at, at]: [Instant; 2], title: String, reason: String) -> Self {
-        Self { kind, started_at, at, ended_at: at, title, reason, pause: None }
+        Self {
+            kind,
+            started_at,
+            at,
+            ended_at: at,
+            title,
+            reason,
+            pause: None,
+            downtimes: Vec::new(),
+        }
     }
 }
 
@@ -168,136 +170,59 @@ fn restores(events: &[ClusterEvent], elections: &mut Vec<Election>) -> Vec<Incid
     restores
 }
 
-fn outages<'a>(
-    events: &'a [ClusterEvent],
+fn outage(
+    outage: &Outage,
+    election: Option<Election>,
+    events: &[ClusterEvent],
     history: &NodeHistories,
-    voters: &[NodeId],
-) -> Vec<Outage<'a>> {
-    let (mut outages, mut down, mut current) = (Vec::new(), BTreeMap::new(), None::<Outage>);
-    let (mut voters, mut changed_at) = (first_voters(events, voters), Instant(0));
-    // A new cluster that waits for its members has no outage.
-    let first_leader = events.iter().position(|event| event.leadership().is_some());
-    let mut waiting = BTreeSet::new();
-    for (index, event) in events.iter().enumerate() {
-        let down_before = down.len();
-        // Any event shows that its node runs, even if the record of the start is lost.
-        down.remove(&event.node);
-        match &event.event {
-            // `init` and a restore restart nodes that have never been in a cluster.
-            NodeEvent::Started { term: Term(0), .. } => _ = waiting.insert(event.node),
-            _ if event.leadership().is_some() => _ = waiting.remove(&event.node),
-            NodeEvent::Stopped { .. } if waiting.contains(&event.node) => {}
-            NodeEvent::Stopped { .. } => _ = down.insert(event.node, (index, event)),
-            // Without a node's own history, the others' view of it stands in.
-            NodeEvent::PeerLost { node }
-                if first_leader.is_some_and(|first| first < index)
-                    && !history.covers(*node, event.at) =>
-            {
-                down.entry(*node).or_insert((index, event));
-            }
-            NodeEvent::PeerBack { node } => _ = down.remove(node),
-            NodeEvent::Raft(Event::ConfigurationAdopted { configuration, .. }) => {
-                voters.clone_from(&configuration.voters);
-            }
-            _ => {}
-        }
-        down.retain(|node, _| voters.contains(node));
-        if down.len() != down_before {
-            let elapsed = event.at - std::mem::replace(&mut changed_at, event.at);
-            if let Some(outage) = current.as_mut().filter(|_| down_before == voters.len()) {
-                outage.all_down = outage.all_down.max(Some(elapsed));
-            }
-        }
-        if down.is_empty() || voters.len() - down.len() > voters.len() / 2 {
-            outages.extend(current.take().map(|mut outage| {
-                outage.window.until = event.at;
-                outage
-            }));
-            continue;
-        }
-        let outage = current.get_or_insert_with(|| Outage {
-            window: Window { from: event.at, until: event.at },
-            stops: BTreeMap::new(),
-            all_down: None,
-        });
-        for (node, stop) in &down {
-            outage.stops.entry(*node).or_insert(*stop);
-        }
+) -> Incident {
+    let Window { from, until } = outage.window;
+    let stopped = |stop| {
+        let matching = outage.downtimes.iter().filter(|it| it.stop == stop).map(|it| it.node);
+        list_nodes(BTreeSet::from_iter(matching)).map(|nodes| capitalize(&nodes))
+    };
+    let unrecorded = stopped(Stop::LostContact);
+    let state = if unrecorded.is_some() { "out of reach" } else { "down" };
+    let title = match outage.all_down.filter(|_| unrecorded.is_none()) {
+        _ if !outage.is_over => format!("A majority is {state}"),
+        Some(length) => format!("All nodes were down for {}", format::duration(length)),
+        None => format!("A majority was {state} for {}", format::duration(until - from)),
+    };
+    let sentences = [
+        stopped(Stop::Crash).map(|nodes| format!("{nodes} stopped without a shutdown.")),
+        stopped(Stop::Shutdown).map(|nodes| format!("{nodes} shut down.")),
+        unrecorded.map(|nodes| format!("{nodes} left no history of that time.")),
+        load_before(history, from),
+        Some(event_before(outage, events)),
+    ];
+    let ended_at = election.as_ref().map_or(until, |election| election.ended_at);
+    Incident {
+        kind: Kind::Outage,
+        started_at: from,
+        at: from,
+        ended_at,
+        title,
+        reason: sentences.into_iter().flatten().collect::<Vec<_>>().join(" "),
+        pause: election.map(|_| ended_at - from),
+        downtimes: outage.downtimes.clone(),
     }
-    outages
 }
 
-/// The voters before the first recorded configuration: those of it, and any node that ran by then.
-fn first_voters(events: &[ClusterEvent], present: &[NodeId]) -> BTreeSet<NodeId> {
-    let mut earlier = BTreeSet::new();
-    for event in events {
-        if let NodeEvent::Raft(Event::ConfigurationAdopted { configuration, .. }) = &event.event {
-            earlier.retain(|node| !configuration.learners.contains_key(node));
-            return &earlier | &configuration.voters;
+/// Names the last event before the majority was lost, apart from the stops that have lost it.
+fn event_before(outage: &Outage, events: &[ClusterEvent]) -> String {
+    let is_down = |node, at| outage.downtimes.iter().any(|it| it.node == node && it.from <= at);
+    let is_telling = |it: &&ClusterEvent| match it.event {
+        NodeEvent::Raft(Event::SnapshotTaken { .. }) => false,
+        NodeEvent::Stopped { .. } => !is_down(it.node, it.at),
+        NodeEvent::PeerLost { node } => !is_down(node, it.at),
+        _ => true,
+    };
+    let last = events[..outage.first_event].iter().rfind(is_telling);
+    match last.map(|last| (outage.window.from - last.at, last.text())) {
+        Some((age, text)) if age <= EVENT_BEFORE => {
+            format!("The last other event, {} earlier: {text}.", format::duration(age))
         }
-        earlier.insert(event.node);
-    }
-    present.iter().copied().collect()
-}
-
-impl Outage<'_> {
-    fn describe(
-        &self,
-        election: Option<Election>,
-        events: &[ClusterEvent],
-        history: &NodeHistories,
-    ) -> Incident {
-        let Window { from, until } = self.window;
-        let stopped = |event: &dyn Fn(NodeId) -> NodeEvent| {
-            let matching = self.stops.iter().filter(|(node, (_, it))| it.event == event(**node));
-            list_nodes(matching.map(|(node, _)| *node)).map(|nodes| capitalize(&nodes))
-        };
-        let unrecorded = stopped(&|node| NodeEvent::PeerLost { node });
-        let stopped = |is_clean| stopped(&|_| NodeEvent::Stopped { is_clean });
-        let title = match self.all_down.filter(|_| self.stops.len() > 1 && unrecorded.is_none()) {
-            Some(length) => format!("All nodes were down for {}", format::duration(length)),
-            None => format!(
-                "{} {} {} for {}",
-                capitalize(&list_nodes(self.stops.keys().copied()).unwrap_or_default()),
-                if self.stops.len() == 1 { "was" } else { "were" },
-                if unrecorded.is_some() { "out of reach" } else { "down" },
-                format::duration(until - from)
-            ),
-        };
-        let sentences = [
-            stopped(false).map(|nodes| format!("{nodes} stopped without a shutdown.")),
-            stopped(true).map(|nodes| format!("{nodes} shut down.")),
-            unrecorded.map(|nodes| format!("{nodes} left no history of that time.")),
-            load_before(history, from),
-            Some(self.event_before(events)),
-        ];
-        let ended_at = election.as_ref().map_or(until, |election| election.ended_at);
-        Incident {
-            kind: Kind::Outage,
-            started_at: from,
-            at: from,
-            ended_at,
-            title,
-            reason: sentences.into_iter().flatten().collect::<Vec<_>>().join(" "),
-            pause: election.map(|_| ended_at - from),
-        }
-    }
-
-    fn event_before(&self, events: &[ClusterEvent]) -> String {
-        let first_stop = self.stops.values().min_by_key(|(index, _)| *index);
-        let (end, at) = first_stop.map_or((0, Instant(0)), |(index, stop)| (*index, stop.at));
-        let is_routine =
-            |it: &&ClusterEvent| matches!(it.event, NodeEvent::Raft(Event::SnapshotTaken { .. }));
-        match events[..end].iter().rfind(|it| !is_routine(it)) {
-            Some(last) if at - last.at <= EVENT_BEFORE => {
-                format!(
-                    "The last event, {} earlier: {}.",
-                    format::duration(at - last.at),
-                    last.text()
-                )
-            }
-            _ => format!("No event came in the {} before.", format::duration(EVENT_BEFORE)),
-        }
+        _ => format!("No other event came in the {} before.", format::duration(EVENT_BEFORE)),
     }
 }
 

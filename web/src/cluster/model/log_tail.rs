@@ -55,6 +55,11 @@ impl LogTail {
         self.items.iter().find(|item| (item.first..=item.last).contains(&index))
     }
 
+    /// Whether the entry with this index and term is known to be committed.
+    pub fn is_committed(&self, index: Index, term: Term) -> bool {
+        index <= self.commit_index && self.get(index).is_some_and(|item| item.term == term)
+    }
+
     /// Replaces the newest entries with those of an excerpt from the most advanced log.
     pub fn extend(&mut self, excerpt: &LogExcerpt) {
         let Some(first) = excerpt.entries.first().map(|entry| entry.index) else { return };

@@ -1,5 +1,6 @@
 //! The health banner, and the icon that repeats it in the browser's tab.
 
+use super::runbook;
 use crate::render::vnode::VNode;
 use raft_kv_admin::health::{Health, Level};
 
@@ -9,7 +10,7 @@ pub fn draw(health: &Health) -> VNode {
         .set("data-level", level_name(health.level))
         .child(icon(health.level))
         .child(VNode::new("h2").text(&health.title))
-        .child(VNode::new("p").text(&health.detail))
+        .child(runbook::advice(&health.detail))
 }
 
 /// The name of a level's colour in the style sheets.

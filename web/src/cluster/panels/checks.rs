@@ -1,6 +1,6 @@
 //! The checks behind the banner's verdict, which are those of `raft-cli doctor`.
 
-use super::banner;
+use super::{banner, runbook};
 use crate::render::vnode::VNode;
 use raft_kv_admin::health::{Health, Level, capitalize};
 use raft_kv_protocol::order::Order as _;
@@ -24,7 +24,7 @@ pub fn draw(health: &Health) -> Vec<VNode> {
             .child(banner::icon(finding.level))
             .child(VNode::new("b").text(capitalize(name)))
             .child(VNode::of("span", "result").text(result))
-            .child(VNode::new("p").text(finding.sentence()))
+            .child(runbook::advice(&finding.sentence()))
     });
     items.collect()
 }

@@ -3,15 +3,25 @@
 use crate::cluster::model::events::ClusterEvent;
 use crate::cluster::model::format::{self, Clock};
 use crate::cluster::model::incidents::{Incident, Kind};
+use crate::cluster::model::outages::{Downtime, Stop};
 use crate::cluster::model::replay::Past;
 use crate::render::vnode::VNode;
+use raft_kv_admin::health::Health;
 use raft_kv_protocol::time::Instant;
 
 /// The maximum number of rows in a list.
 const ROWS_MAX: usize = 200;
 
+/// The most downtimes that an outage lists. A node in a crash loop has many.
+const DOWNTIMES_MAX: usize = 9;
+
 /// The summary of the latest incident. `now` is `None` in a recording.
-pub fn latest_incident(past: &Past, clock: Clock, now: Option<Instant>) -> Vec<VNode> {
+pub fn latest_incident(
+    past: &Past,
+    health: &Health,
+    clock: Clock,
+    now: Option<Instant>,
+) -> Vec<VNode> {
     let heading = |title: &str, note: String| {
         let note = VNode::of("span", "muted").text(note);
         VNode::of("div", "row").child(VNode::new("h2").text(title)).child(note)
@@ -27,14 +37,17 @@ pub fn latest_incident(past: &Past, clock: Clock, now: Option<Instant>) -> Vec<V
         when += &format!(" · {} ago", format::duration(now - incident.at));
     }
     let is_first = incident.kind == Kind::Election;
-    let pause = pause(incident).or(is_first.then(|| "No failover since then".to_owned()));
+    let failing = health.fails_writes().then(|| "Writes are failing".to_owned());
+    let writes =
+        failing.or(pause(incident)).or(is_first.then(|| "No failover since then".to_owned()));
     let replay = VNode::button(format!("replay:{}", past.incidents.len() - 1)).class("primary");
     vec![
         heading(&format!("Last {}", incident.kind.name()), when),
         VNode::of("p", "incident-title").text(&incident.title),
+        VNode::new("ul").children(downtimes(incident, clock).map(|it| VNode::new("li").text(it))),
         VNode::new("p").text(&incident.reason),
         VNode::of("div", "row")
-            .child(VNode::new("b").text(pause.unwrap_or_default()))
+            .child(VNode::new("b").text(writes.unwrap_or_default()))
             .child(replay.text("Replay")),
     ]
 }
@@ -46,6 +59,7 @@ pub fn incidents(incidents: &[Incident], clock: Clock) -> Vec<VNode> {
         let button = VNode::button(format!("replay:{index}"))
             .child(VNode::of("span", "muted").text(clock.date_time(incident.at)))
             .child(VNode::new("b").text(&incident.title))
+            .children(downtimes(incident, clock).map(|it| VNode::new("span").text(it)))
             .child(VNode::new("span").text(format!("{}{pause}", incident.reason)));
         VNode::new("li").key(index as u64).child(button)
     });
@@ -72,6 +86,23 @@ pub fn events(events: &[ClusterEvent], position: Option<usize>, clock: Clock) ->
         VNode::new("li").key(index as u64).child(button)
     });
     rows.collect()
+}
+
+/// A sentence for each node that was down, the latest last.
+fn downtimes(incident: &Incident, clock: Clock) -> impl Iterator<Item = String> {
+    let latest = &incident.downtimes[incident.downtimes.len().saturating_sub(DOWNTIMES_MAX)..];
+    latest.iter().map(move |&Downtime { node, stop, from, until }| {
+        let state = if stop == Stop::LostContact { "out of reach" } else { "down" };
+        let start = clock.second(from);
+        match until {
+            Some(until) => format!(
+                "Node {node} was {state} for {}, from {start} to {}.",
+                format::duration(until - from),
+                clock.second(until)
+            ),
+            None => format!("Node {node} has been {state} since {}.", clock.day_and_second(from)),
+        }
+    })
 }
 
 fn pause(incident: &Incident) -> Option<String> {

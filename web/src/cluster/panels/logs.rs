@@ -106,7 +106,8 @@ fn cell(excerpt: &LogExcerpt, tail: &LogTail, index: Index) -> Cell {
 }
 
 /// A cell of a node that does not report. Up to its matchIndex, it has the leader's entries (§5.3).
-/// Beyond that, it is shown as it was `last_seen`. As in a simulation, it knows of no commits.
+/// Beyond that, it is shown as it was `last_seen`. An entry is committed if any node knows
+/// that, and a node that does not run has applied nothing.
 fn remembered_cell(
     last_seen: Option<&LogExcerpt>,
     matched: Option<(&LogExcerpt, Index)>,
@@ -115,9 +116,10 @@ fn remembered_cell(
 ) -> Cell {
     let leader = matched.filter(|(_, match_index)| index <= *match_index).map(|(leader, _)| leader);
     match leader.or(last_seen).map_or(Cell::Unknown, |excerpt| cell(excerpt, tail, index)) {
-        Cell::Entry { term, label, durable, .. } => {
+        Cell::Entry { term, label, durable, committed, .. } => {
             let durable = durable || leader.is_some();
-            Cell::Entry { term, label, durable, committed: false, applied: false }
+            let committed = committed || tail.is_committed(index, term);
+            Cell::Entry { term, label, durable, committed, applied: false }
         }
         other => other,
     }
