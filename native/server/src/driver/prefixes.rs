@@ -1,8 +1,10 @@
 //! Counts the clients' recent reads and writes by prefix, in bounded memory.
 //!
-//! An operation costs one lookup in a hash table. A full table is [folded](PrefixLoad::fold), which
-//! is paid for by the insertions since the last time.
+//! An operation costs one lookup in a hash table. A full table is [folded](PrefixLoad::fold). That
+//! costs more for each row, so from then on only a sample of the new prefixes gets one, as in Estan
+//! and Varghese's *sample and hold*.
 
+use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use raft_kv_protocol::api::{Item, KeyRange, Op, OpResult, Read, Txn, TxnResult, Write};
 use raft_kv_protocol::bytes::Bytes;
@@ -19,12 +21,20 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const ROWS_MAX: usize = 512;
 const FOLDED_ROWS_MAX: usize = 128;
 
+/// Once a table has been full, one in this many operations on new prefixes stands for them all.
+const SAMPLE_SCALE: u64 = 8;
+
+/// 2⁶⁴ divided by the golden ratio. Its multiples follow no period that a workload could have.
+const SAMPLE_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+
 /// The counts of the current and the previous interval.
 #[derive(Debug)]
 pub(super) struct Prefixes {
     hasher: DefaultHashBuilder,
     current: HashTable<PrefixLoad>,
     current_since: Instant,
+    /// Selects the sample. `None` until the current table has been full.
+    sampler: Option<u64>,
     previous: Vec<PrefixLoad>,
     previous_since: Instant,
 }
@@ -35,6 +45,7 @@ impl Prefixes {
             hasher: DefaultHashBuilder::default(),
             current: HashTable::new(),
             current_since: now,
+            sampler: None,
             previous: Vec::new(),
             previous_since: now,
         }
@@ -44,6 +55,7 @@ impl Prefixes {
     pub(super) fn advance(&mut self, now: Instant) {
         if now - self.current_since >= INTERVAL {
             self.previous = self.current.drain().collect();
+            self.sampler = None;
             self.previous_since = std::mem::replace(&mut self.current_since, now);
         }
     }
@@ -63,14 +75,20 @@ impl Prefixes {
             Request::Write { write: Write::Txn(txn), .. } => self.count_txn(txn),
             Request::Read { read, .. } => match read {
                 Read::Txn(txn) => self.count_txn(txn),
-                Read::Range(range) => self.row(prefix_of_range(&range.keys)).reads += 1,
-                Read::Changes(query) => self.row(prefix_of_range(&query.keys)).reads += 1,
+                Read::Range(range) => self.count_read(prefix_of_range(&range.keys)),
+                Read::Changes(query) => self.count_read(prefix_of_range(&query.keys)),
                 Read::History { key, .. } | Read::Usage { prefix: key, .. } => {
-                    self.row(prefix_of(key)).reads += 1;
+                    self.count_read(prefix_of(key));
                 }
                 _ => {}
             },
             _ => {}
+        }
+    }
+
+    fn count_read(&mut self, prefix: &[u8]) {
+        if let Some((row, scale)) = self.row(prefix) {
+            row.reads += scale;
         }
     }
 
@@ -84,7 +102,7 @@ impl Prefixes {
                 ),
                 Op::Delete(delete) => (prefix_of_range(&delete.keys), delete.keys.size()),
                 Op::Range(range) => {
-                    self.row(prefix_of_range(&range.keys)).reads += 1;
+                    self.count_read(prefix_of_range(&range.keys));
                     continue;
                 }
                 Op::Txn(nested) => {
@@ -93,9 +111,10 @@ impl Prefixes {
                 }
                 Op::Claim { .. } => continue,
             };
-            let row = self.row(prefix);
-            row.writes += 1;
-            row.written_bytes += bytes as u64;
+            if let Some((row, scale)) = self.row(prefix) {
+                row.writes += scale;
+                row.written_bytes += scale * bytes as u64;
+            }
         }
     }
 
@@ -128,11 +147,15 @@ impl Prefixes {
             [first, ..] => prefix_of(&first.key),
         };
         let bytes = |item: &Item| item.key.len() + item.value.as_deref().map_or(0, <[u8]>::len);
-        self.row(prefix).read_bytes += items.iter().map(bytes).sum::<usize>() as u64;
+        if let Some((row, scale)) = self.row(prefix) {
+            row.read_bytes += scale * items.iter().map(bytes).sum::<usize>() as u64;
+        }
     }
 
-    fn row(&mut self, prefix: &[u8]) -> &mut PrefixLoad {
-        let Self { hasher, current, .. } = self;
+    /// The row for an operation, and how many operations it stands for. `None` if it is not in the
+    /// sample.
+    fn row(&mut self, prefix: &[u8]) -> Option<(&mut PrefixLoad, u64)> {
+        let Self { hasher, current, sampler, .. } = self;
         let hash = |row: &PrefixLoad| hasher.hash_one(&row.prefix[..]);
         if current.len() >= ROWS_MAX {
             let mut rows = Vec::from_iter(current.drain());
@@ -140,11 +163,19 @@ impl Prefixes {
             for row in rows {
                 current.insert_unique(hash(&row), row, hash);
             }
+            sampler.get_or_insert_default();
         }
+        let entry = current.entry(hasher.hash_one(prefix), |row| *row.prefix == *prefix, hash);
+        let scale = match (&entry, sampler) {
+            (Entry::Vacant(_), Some(position)) => {
+                *position = position.wrapping_add(SAMPLE_STEP);
+                (*position <= u64::MAX / SAMPLE_SCALE).then_some(SAMPLE_SCALE)?
+            }
+            _ => 1,
+        };
         // A slice of the key would keep the whole request in memory.
         let new = || PrefixLoad { prefix: Bytes::copy_from_slice(prefix), ..PrefixLoad::default() };
-        let entry = current.entry(hasher.hash_one(prefix), |row| *row.prefix == *prefix, hash);
-        entry.or_insert_with(new).into_mut()
+        Some((entry.or_insert_with(new).into_mut(), scale))
     }
 }
 
@@ -229,7 +260,7 @@ mod tests {
         let rows = rows(&prefixes);
         let writes = |prefix| rows.iter().find(|row| row.0 == prefix).map(|row| row.1[1]);
         assert_eq!(writes("app/busy/"), Some(1_000), "{rows:?}");
-        assert!(writes("noise/") > Some(49_000), "{rows:?}");
+        assert!(writes("noise/").is_some_and(|it| it.abs_diff(50_000) < 1_000), "{rows:?}");
     }
 
     #[test]
