@@ -72,7 +72,7 @@ fn logs_show_a_write_and_a_node_that_falls_behind_and_catches_up(page: &Page) {
     cluster.kill(follower);
     assert_eq!(cluster.cli(["delete", "app/color"]).code, 0);
     browser.wait_for(&entry(leader, "delete color; on disk, committed"), TIMEOUT);
-    browser.wait_for(&entry(follower, "set color; on disk, not known"), TIMEOUT);
+    browser.wait_for(&entry(follower, "set color; on disk, committed"), TIMEOUT);
     assert_eq!(page.count(&entry(follower, "delete color")), 0);
     page.assert_accessible("the log of a dead node");
     cluster.start_node(follower);

@@ -221,10 +221,10 @@ impl Fixture {
         self.perform(view::render(&self.model).actions.swap_remove(index));
     }
 
-    /// Types into the editor's form.
+    /// Types text into the editor's form.
     pub(super) fn fill(&mut self, key: &str, value: &str) {
         let draft = &mut self.model.editor.as_mut().unwrap().draft;
-        (draft.key, draft.value) = (key.to_owned(), value.to_owned());
+        (draft.key, draft.value, draft.is_hex) = (key.to_owned(), value.to_owned(), false);
     }
 
     /// Submits the editor's form, without serving the write yet.
