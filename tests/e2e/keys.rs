@@ -215,6 +215,8 @@ fn key_browser_obeys_the_permissions_of_a_login(page: &Page) {
     expect(page, "#login:not([hidden])", "expired");
     browser.wait_for("#keys dialog:not([open])", TIMEOUT);
     browser.type_into("#login-password", &format!("changed{ENTER}"));
+    // The keys were cleared, so they show that the connection is back.
+    expect(page, ".key-tree ul", "motto");
     browser.wait_for("#keys-status:empty ~ dialog[open]", TIMEOUT);
     let draft = || browser.script("return document.querySelector('#editor-value').value");
     assert_eq!(draft(), "confidential draft");
