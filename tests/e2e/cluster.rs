@@ -72,7 +72,7 @@ fn logs_show_a_write_and_a_node_that_falls_behind_and_catches_up(page: &Page) {
     cluster.kill(follower);
     assert_eq!(cluster.cli(["delete", "app/color"]).code, 0);
     browser.wait_for(&entry(leader, "delete color; on disk, committed"), TIMEOUT);
-    browser.wait_for(&entry(follower, "set color; on disk, not known"), TIMEOUT);
+    browser.wait_for(&entry(follower, "set color; on disk, committed"), TIMEOUT);
     assert_eq!(page.count(&entry(follower, "delete color")), 0);
     page.assert_accessible("the log of a dead node");
     cluster.start_node(follower);
@@ -137,8 +137,14 @@ fn console_works_over_tls_through_one_port(page: &Page) {
     browser.wait_for_text(".chart:nth-child(3) b", "1", TIMEOUT);
     page.assert_accessible("a node's details");
     browser.click("[href='#cluster/clients']");
-    browser.wait_for_text("#clients tbody", "root", TIMEOUT);
+    browser.wait_for_text("#top-clients tr:has(.console-mark)", "root", TIMEOUT);
     browser.wait_for("#clients-remark:empty", TIMEOUT);
+    wait_until("the page names the folder that is read", || {
+        cluster.cli(["get", "busy/key"]);
+        browser.text("#top-prefixes").contains("busy/")
+    });
+    browser.click("#top-prefixes [data-action='sort:reads']");
+    browser.wait_for_text("#top-clients [aria-sort=descending]", "Reads/s", TIMEOUT);
     page.assert_accessible("the clients");
     leave(page);
     drop(ui);

@@ -21,7 +21,7 @@ use hashbrown::HashMap;
 use raft_kv_disk::throttle::Throttle;
 use raft_kv_net::clock::Clock;
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::telemetry::ClientUsage;
+use raft_kv_protocol::telemetry::ClientLoad;
 use raft_kv_protocol::time::Instant;
 use raft_kv_store::fair::{Flow, Ledger, Share};
 use std::cmp::Reverse;
@@ -152,7 +152,7 @@ impl MemoryBudget {
     }
 
     /// What the heaviest clients have used.
-    pub(crate) fn clients(&self) -> Vec<ClientUsage> {
+    pub(crate) fn clients(&self) -> Vec<ClientLoad> {
         self.state().consumers.report()
     }
 
@@ -241,7 +241,8 @@ impl MemoryBudget {
         // Load shedding has its own warning.
         if !self.memory.refuses_work()
             && self.shortage_throttle.allows()
-            && let Some(largest) = self.clients().into_iter().max_by_key(|it| it.memory_bytes)
+            && let Some(ClientLoad { usage: largest, .. }) =
+                self.clients().into_iter().max_by_key(|it| it.usage.memory_bytes)
         {
             warn!(
                 "a client has used up its share of the memory or of the writes, so its requests \
