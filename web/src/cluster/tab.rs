@@ -19,7 +19,6 @@ use crate::browser::handle::Handle;
 use crate::browser::patch::Region;
 use crate::browser::tab::Tab;
 use crate::browser::{address, notice};
-use crate::simulation::trace;
 use raft_kv_admin::load::Measure;
 use raft_kv_protocol::time::Instant;
 use std::rc::Rc;
@@ -206,15 +205,12 @@ impl Tab for ClusterTab {
     }
 
     fn open_file(&mut self, name: &str, text: &str) -> Result {
-        if let Some(link) = trace::link(text) {
-            return address::navigate(&format!("sandbox/{link}"));
-        }
         let recording = match Recording::parse(text) {
             Ok(recording) => recording,
             Err(message) => return notice::show(&message),
         };
         if recording.is_truncated {
-            notice::show("The last line of this trace is incomplete, and was ignored.")?;
+            notice::show("The last line of this recording is incomplete, and was ignored.")?;
         }
         let source = Source::File(recording);
         let end = source.clock().date_time(source.now());
