@@ -5,8 +5,9 @@
 //! its steps are one transaction, unless they exceed the size of a request.
 //!
 //! A condition for each key would double that size. A transaction instead compares whole ranges of
-//! adjacent keys with the revision of the list, and the ranges end only at keys that are left alone.
-//! That does not see a delete, so a put of an existing key also requires that it still exists.
+//! adjacent keys with the revision of the list, and the ranges end only at keys that are left
+//! alone. That does not see a delete, so a put of an existing key also requires that it still
+//! exists.
 
 mod batch;
 

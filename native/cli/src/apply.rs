@@ -2,6 +2,7 @@
 
 mod source;
 
+use super::confirmation::confirm;
 use super::difference::ValueArgs;
 use super::document::{Document, Format};
 use super::error::CliError;
@@ -9,7 +10,6 @@ use super::history::key_as_json;
 use super::keys::list_all;
 use super::output::{Output, count_keys, escape, remark, size, warn};
 use super::past::respond;
-use super::question::confirm;
 use super::values::folder;
 use clap::Args;
 use raft_kv_admin::apply::{Changed, Desired, Plan, TooLarge};
@@ -32,11 +32,12 @@ Examples:
   raft-cli apply env/web/ .env --yes
   raft-cli apply templates/ templates                  # each file becomes a key
   consul kv export app/ | raft-cli apply app/ - --dry-run
-{\"db\": {\"host\": \"a\"}} becomes the key app/db/host. Values stay as they were written, a list is one
-value in JSON, and null is empty. It also reads the exports of Consul, of etcdctl -w json and of the
-page. All changes are one revision, up to the size of a request, and it prints the `undo` for them.
-If a key has changed since the preview, nothing is written, and the exit code is 4. Keys with a lease
-are left alone; the exit code is 4 too if the file has another value for one.";
+{\"db\": {\"host\": \"a\"}} becomes the key app/db/host. Values stay as they were written, a list
+is one value in JSON, and null is empty. It also reads the exports of Consul, of etcdctl -w json
+and of the page. All changes are one revision, up to the size of a request, and it prints the
+`undo` for them. If a key has changed since the preview, nothing is written, and the exit code is
+4. Keys with a lease are left alone; the exit code is 4 too if the file has another value for
+one.";
 
 /// How many keys of each action the preview shows, except with `--dry-run` or `--check`.
 const ROWS_MAX: usize = 100;

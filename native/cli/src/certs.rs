@@ -60,7 +60,7 @@ pub(super) enum Command {
         #[command(flatten)]
         options: IssueOptions,
     },
-    /// Issue or renew a client certificate, with a settings file that has the addresses of --cluster
+    /// Issue or renew a client certificate, with a settings file for the nodes of --cluster
     #[command(after_help = EXAMPLES)]
     Client {
         /// The directory with ca.crt and ca.key

@@ -155,7 +155,9 @@ impl Child {
             }
             tokio::select! {
                 _ = self.changes.recv() => {}
-                Some(lease) = renewed(self.lease.as_mut()) => self.guard.extend(|| lease.time_left()),
+                Some(lease) = renewed(self.lease.as_mut()) => {
+                    self.guard.extend(|| lease.time_left());
+                }
                 signal = self.job_signals.next() => self.forward(signal),
             }
         }
@@ -238,8 +240,8 @@ pub(super) async fn run(
     }
 }
 
-/// Like [`run`], for a command that needs no terminal. It has a process group of its own, which gets
-/// all `signals`, and is killed after `limit`. There is no exit code then.
+/// Like [`run`], for a command that needs no terminal. It has a process group of its own, which
+/// gets all `signals`, and is killed after `limit`. There is no exit code then.
 pub(super) async fn run_for(
     limit: Duration,
     mut command: Command,

@@ -85,8 +85,8 @@ pub(super) struct ConnectArgs {
 }
 
 impl ConnectArgs {
-    /// Fills in what the flags and variables leave open from a settings file. Returns the addresses,
-    /// if anything names them.
+    /// Fills in what the flags and variables leave open from a settings file. Returns the
+    /// addresses, if anything names them.
     pub(super) fn complete(
         &mut self,
         given: Option<Endpoints>,

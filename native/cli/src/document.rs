@@ -1,8 +1,8 @@
 //! The files of settings that `export` writes and `apply` reads.
 //!
-//! Each format converts between its text and a list of [`Entry`]. Whatever a format writes, it reads
-//! back unchanged, and it refuses what it could not. `docs/configuration.md` describes them for
-//! users.
+//! Each format converts between its text and a list of [`Entry`]. Whatever a format writes, it
+//! reads back unchanged, and it refuses what it could not. `docs/configuration.md` describes them
+//! for users.
 
 pub(crate) mod directory;
 mod entry;

@@ -21,7 +21,7 @@ The key env/web/db/host becomes DB_HOST: letters become capitals, and other sign
 overrides an inherited variable, but may not set PATH or make the system load a library.
 Nothing is started if the keys cannot be read, if there are none, or if two have the same name.
 Signals and the exit code are COMMAND's. With --restart, a change stops COMMAND with SIGTERM, and
-with SIGKILL 10 seconds later, and starts it again. An outage or an invalid change leaves it running.";
+with SIGKILL 10 seconds later, and starts it again. An outage or an invalid change stops nothing.";
 
 #[derive(Args, Debug)]
 pub(super) struct ExecArgs {

@@ -184,7 +184,7 @@ pub(super) fn is_denied(error: &ClientError) -> bool {
 }
 
 fn lost() -> CliError {
-    let message = "lease lost: it has expired or was revoked, or you may no longer renew it; grant a \
-                   new lease, or let raft-cli register do that";
+    let message = "lease lost: it has expired or was revoked, or you may no longer renew it; \
+                   grant a new lease, or let raft-cli register do that";
     CliError::Other { code: "lease_lost", message: message.to_owned(), exit_code: 1 }
 }

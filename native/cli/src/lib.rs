@@ -22,6 +22,7 @@ mod bench;
 mod bundle;
 mod certs;
 mod child;
+mod confirmation;
 mod connect;
 mod difference;
 mod doctor;
@@ -162,7 +163,8 @@ async fn run(mut cli: Cli, page: Page, output: &Output) -> Result<(), CliError> 
     let is_service =
         matches!(cli.command, Command::Render(_) | Command::Exec(_) | Command::Register(_));
     if is_service && options.tls.is_some() {
-        options.tls = Some(Connector::following(cli.connect.paths())?);
+        let paths = cli.connect.paths();
+        options.tls = Some(Connector::following(move || paths.read_for_client())?);
     }
     match dispatch(cli, ConnectOptions { login, ..options }, page, output).await {
         Err(CliError::Request(error)) if is_node && lease::is_denied(&error) => {

@@ -84,7 +84,7 @@ pub(super) async fn run(
                 }
                 child.iter_mut().for_each(|child| child.forward(signal));
             }
-            event = async { match &mut child { Some(it) => it.next().await, None => pending().await } } => {
+            event = next_event(child.as_mut()) => {
                 match event {
                     Event::Paused => child.iter().for_each(Child::resume),
                     Event::Exited(code) => break Err(CliError::Exit(code)),
@@ -105,6 +105,13 @@ pub(super) async fn run(
         child.stop().await;
     }
     result
+}
+
+async fn next_event(child: Option<&mut Child>) -> Event {
+    match child {
+        Some(child) => child.next().await,
+        None => pending().await,
+    }
 }
 
 /// Keeps `is_healthy` equal to the result of the latest check. Returns at once if there is none.

@@ -85,7 +85,9 @@ pub(super) async fn run(
     if renderer.args.once {
         let (keys, _) = tokio::select! {
             read = mirror::read(client, &prefix) => read?,
-            signal = renderer.signals.next() => return Err(CliError::Exit(killed_by(signal.as_raw()))),
+            signal = renderer.signals.next() => {
+                return Err(CliError::Exit(killed_by(signal.as_raw())));
+            }
         };
         let contents = renderer.render(&keys, &prefix)?;
         return renderer.update(&contents).await;

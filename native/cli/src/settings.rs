@@ -118,8 +118,9 @@ fn certificate_on_node(dir: &Path) -> (PathBuf, PathBuf) {
     (certificate_path(dir, stem), key_path(dir, stem))
 }
 
-/// The addresses for clients. The node's own comes first, because the others may have been replaced.
-/// With a separate port for peers, the members are taken to serve clients at the port of `bind`.
+/// The addresses for clients. The node's own comes first, because the others may have been
+/// replaced. With a separate port for peers, the members are taken to serve clients at the port of
+/// `bind`.
 fn node_addresses(
     members: Option<String>,
     listen: Option<String>,

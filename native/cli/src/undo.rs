@@ -3,12 +3,12 @@
 mod execution;
 mod file;
 
+use super::confirmation::confirm;
 use super::error::CliError;
 use super::history::{FilterArgs, StateArgs, advise_narrowing, key_as_json, last_change};
 use super::output::{Output, count_keys, escape, remark, warn};
 use super::output_file::state_dir;
 use super::past::{Past, SourceArgs, refusal, respond};
-use super::question::confirm;
 use super::shared::{EXIT_IDENTITY, parse_time, time_and_age};
 use super::values;
 use clap::Args;

@@ -101,8 +101,8 @@ pub struct NodeOptions {
     /// The most comparisons, or operations of one branch, in a transaction of etcd's API, up to
     /// 16,384.
     pub txn_ops_max: usize,
-    /// The same for raft-kv's own API, which takes at least `txn_ops_max`. The default is as many as
-    /// the node's memory affords.
+    /// The same for raft-kv's own API, which takes at least `txn_ops_max`. The default is as many
+    /// as the node's memory affords.
     pub native_txn_ops_max: Option<usize>,
     /// How often an idle watch of the etcd API with `progress_notify` is told the revision, from
     /// 100 ms to a day.

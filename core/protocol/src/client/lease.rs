@@ -4,9 +4,9 @@
 //! counts from when it started that call, and gives up the lease a fifth of the time early. It
 //! therefore knows of the loss before the cluster deletes its keys, even if it can reach no node.
 //!
-//! A lease that is *lost* in that sense may still exist, because an outage extends it. Whoever wants
-//! to keep its keys goes on renewing it until the cluster says that it has *ended*. The holder of a
-//! lock stops at the loss instead, so that the lock passes on.
+//! A lease that is *lost* in that sense may still exist, because an outage extends it. Whoever
+//! wants to keep its keys goes on renewing it until the cluster says that it has *ended*. The
+//! holder of a lock stops at the loss instead, so that the lock passes on.
 
 use crate::api::{LeaseInfo, TTL_MAX, TTL_MIN, Write};
 use crate::client::{Backoff, Call};

@@ -42,8 +42,8 @@ impl<'a> Listing<'a> {
     /// Runs for good.
     ///
     /// # Errors
-    /// The cluster refuses the first registration. It is likely to be mistyped then. A later refusal
-    /// must not stop a service that works, so it is retried like an outage.
+    /// The cluster refuses the first registration. It is likely to be mistyped then. A later
+    /// refusal must not stop a service that works, so it is retried like an outage.
     pub(super) async fn keep(&self, client: &Client) -> Result<Infallible, ClientError> {
         across_restores(client.clone(), self.output, |client| self.keep_in(client)).await
     }
@@ -59,10 +59,12 @@ impl<'a> Listing<'a> {
             tokio::select! {
                 biased;
                 _ = is_wanted.wait_for(|it| !*it) => {}
-                held = retry(self.output, may_pass, || self.hold(&client)) => if let Err(error) = held {
-                    let _ = self.withdraw(&client).await;
-                    return Err(error);
-                },
+                held = retry(self.output, may_pass, || self.hold(&client)) => {
+                    if let Err(error) = held {
+                        let _ = self.withdraw(&client).await;
+                        return Err(error);
+                    }
+                }
             }
         }
     }

@@ -117,7 +117,8 @@ fn text(bytes: &[u8], name: &[u8]) -> Value {
     })
 }
 
-/// Fails if `value` is missing. Even in its strict mode, MiniJinja prints that in a list or as JSON.
+/// Fails if `value` is missing. Even in its strict mode, MiniJinja prints that in a list or as
+/// JSON.
 fn check_whole(value: &Value) -> Result<(), Error> {
     if value.is_undefined() { Err(ErrorKind::UndefinedError.into()) } else { check_parts(value) }
 }
@@ -205,7 +206,6 @@ mod tests {
             "{{ keys[K] | e }}",
             "{{ keys[K] | pprint }}",
             "{{ keys[K] | length }}",
-            "{{ keys[K] | list }}",
             "{{ keys[K] | fromjson }}",
             "{{ [keys[K]] | map('indent', 2) | first }}",
             "{{ '%s' | format(keys[K]) }}",

@@ -6,7 +6,6 @@ use super::pem::{PemFiles, first_to_expire};
 use super::policy::Policy;
 use super::stream::{ALPN_HTTP1, Stream};
 use super::tenure::{Removals, Tenure};
-use crate::certificates::CertificatePaths;
 use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;
 use std::sync::Arc;
@@ -26,8 +25,8 @@ pub struct Connector {
     config: Arc<ClientConfig>,
     validity: Option<Validity>,
     is_on_demand: bool,
-    /// The files to read again for each connection, and what they had at first.
-    followed: Option<Arc<(CertificatePaths, PemFiles)>>,
+    /// Returns the configuration for a connection, if the files have changed.
+    renewed: Option<Arc<dyn Fn() -> Option<Arc<ClientConfig>> + Send + Sync>>,
     /// Set for a node's connections.
     pub(super) removals: Option<Removals>,
     /// Runs the handshakes, if not the caller's runtime.
@@ -43,21 +42,21 @@ impl Connector {
         Self::with_policy(files, &Policy::default())
     }
 
-    /// Creates a connector that reads the files at `paths` for each connection, so that a program
-    /// can outlive its certificate. While they are unusable, it takes what they had at first.
+    /// Creates a connector that calls `read` for each connection, so that a program can outlive its
+    /// certificate. While the files are unusable, it takes what they had at first.
     ///
     /// # Errors
-    /// A file is unreadable, or as for [`Connector::new`].
-    pub fn following(paths: CertificatePaths) -> Result<Self, TlsError> {
-        let files = paths.read_for_client()?;
-        let first = Self::new(&files)?;
-        Ok(Self { followed: Some(Arc::new((paths, files))), ..first })
-    }
-
-    fn renewed_config(&self) -> Option<Arc<ClientConfig>> {
-        let (paths, first) = &**self.followed.as_ref()?;
-        let files = paths.read_for_client().ok().filter(|files| files != first)?;
-        Self::new(&files).ok().map(|renewed| renewed.config)
+    /// The first `read` fails, or as for [`Connector::new`].
+    pub fn following(
+        read: impl Fn() -> Result<PemFiles, TlsError> + Send + Sync + 'static,
+    ) -> Result<Self, TlsError> {
+        let first = read()?;
+        let connector = Self::new(&first)?;
+        let renewed = move || {
+            let files = read().ok().filter(|files| *files != first)?;
+            Self::new(&files).ok().map(|renewed| renewed.config)
+        };
+        Ok(Self { renewed: Some(Arc::new(renewed)), ..connector })
     }
 
     pub(super) fn with_policy(files: &PemFiles, policy: &Policy) -> Result<Self, TlsError> {
@@ -75,7 +74,7 @@ impl Connector {
             config: Arc::new(config),
             validity,
             is_on_demand: false,
-            followed: None,
+            renewed: None,
             removals: None,
             runtime: None,
         })
@@ -115,7 +114,8 @@ impl Connector {
         alpn: &[u8],
     ) -> io::Result<Stream> {
         let name = server_name(address).map_err(io::Error::other)?;
-        let config = self.renewed_config().unwrap_or_else(|| self.config.clone());
+        let renewed = self.renewed.as_ref().and_then(|renewed| renewed());
+        let config = renewed.unwrap_or_else(|| self.config.clone());
         let (connector, alpn) = (TlsConnector::from(config), vec![alpn.to_vec()]);
         let handshake = async move { connector.with_alpn(alpn).connect(name, tcp).await };
         let tls = match &self.runtime {

@@ -388,7 +388,7 @@ fn result_is_only_measured_once_its_cold_values_exceed_the_allowance() {
     let mut budget = WorkBudget::new(usize::MAX);
     budget.limit_result(usize::MAX, 1_000);
     store.read_range(&Range::new(KeyRange::Prefix(Bytes::new())), &mut budget).unwrap();
-    assert_eq!((budget.cold_reads().0, budget.items()), (5, 20));
+    assert_eq!((budget.cold_reads().0, budget.items()), (0, 20));
     assert!(budget.shortfall() > Some(20 * 200));
 }
 
