@@ -510,7 +510,7 @@ fn top_names_a_user_with_a_watch_whose_connection_ends_with_that_user() {
         let table = ok(&cluster, "top --interval 0.1");
         let row = table.lines().find(|line| line.contains(" ann ")).expect(&table);
         let cells: Vec<_> = row.split("  ").map(str::trim).filter(|it| !it.is_empty()).collect();
-        assert_eq!((cells[2], cells[7]), ("127.0.0.1", "1"), "{table}");
+        assert_eq!((cells[2], cells[9]), ("127.0.0.1", "1"), "{table}");
         let refused = bare_cli(&cluster, &format!("--user ann:{PASSWORD} top"));
         assert!(refused.stderr.contains("permission denied"), "{refused:?}");
 

@@ -410,7 +410,7 @@ fn certs_keeps_keys_private_and_never_replaces_a_ca() {
     // The directory gains only a record of each certificate that it issues.
     let own_files = || {
         let mut files = contents(&dir);
-        files.retain(|path, _| !path.starts_with(dir.join("issued")));
+        files.retain(|path, _| path.extension() != Some("pem".as_ref()));
         files
     };
     let before = own_files();

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `ca.crt`, `ca.key` | The trusted CAs; the key that issues certificates |
 //! | `ca.crl` | The certificates that the CA has revoked |
-//! | `issued/` | A copy of each certificate that the CA has issued, so that it can revoke them |
+//! | `issued.*.pem` | A copy of each certificate that the CA has issued, so that it can revoke it |
 //! | `node.crt`, `node.key` | A node's certificate |
 //! | `client.USER.crt`, `client.USER.key` | A client's certificate |
 //! | `tls.crt`, `tls.key` | Either, under the names of a Kubernetes secret |

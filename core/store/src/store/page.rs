@@ -73,6 +73,22 @@ impl Page {
         Ok(true)
     }
 
+    /// Like [`Page::push`], but reads a cold value at once, and adds no item if that fails.
+    pub(super) fn push_loaded(
+        &mut self,
+        values: &Values,
+        version: Version<'_>,
+        keys_only: bool,
+        budget: &mut WorkBudget,
+    ) -> Result<bool, ReadError> {
+        let fits = self.push(values, version, keys_only, budget)?;
+        if let Some((handle, place)) = self.cold.pop() {
+            let value = budget.load(values, handle).inspect_err(|_| self.items.truncate(place))?;
+            self.items[place].value = Some(value);
+        }
+        Ok(fits)
+    }
+
     /// The number of items so far.
     pub(super) fn len(&self) -> usize {
         self.items.len()

@@ -112,7 +112,9 @@ impl Store {
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
         let mut stamps = Vec::new();
         let mut add = |version: Version<'_>, budget: &mut WorkBudget| {
-            let fits = page.push(&self.values, version, version.erased_at().is_some(), budget);
+            // A page of the undo history ends before a value that is lost.
+            let is_erased = version.erased_at().is_some();
+            let fits = page.push_loaded(&self.values, version, is_erased, budget);
             stamps.resize(page.len(), version.stamp.clone());
             fits
         };

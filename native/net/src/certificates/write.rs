@@ -71,7 +71,7 @@ pub fn copy_revocations(dir: &Path, out: &Path) -> Result<(), TlsError> {
 /// # Errors
 /// The directory is not writable.
 pub fn record(dir: &Path, stem: &str, issued: &Issued) -> Result<(), TlsError> {
-    let path = certificate_path(&dir.join(ISSUED).join(stem), &wall_time().0.to_string());
+    let path = dir.join(format!("{}{}.pem", record_prefix(stem), wall_time().0));
     create(&path, issued.certificate.as_bytes(), CERTIFICATE_MODE)
 }
 
@@ -80,11 +80,19 @@ pub fn record(dir: &Path, stem: &str, issued: &Issued) -> Result<(), TlsError> {
 /// # Errors
 /// One of them is unreadable.
 pub fn issued(dir: &Path, stem: &str) -> Result<Vec<Pem>, TlsError> {
-    let recorded = fs::read_dir(dir.join(ISSUED).join(stem)).into_iter().flatten().flatten();
-    let paths = recorded.map(|entry| entry.path()).chain([certificate_path(dir, stem)]);
-    let is_certificate =
-        |path: &PathBuf| path.is_file() && path.extension() == Some("crt".as_ref());
-    paths.filter(is_certificate).map(|path| read(&path)).collect()
+    let prefix = record_prefix(stem);
+    let is_record = |path: &PathBuf| {
+        let name = path.file_name().and_then(|name| name.to_str()?.strip_prefix(&prefix));
+        name.and_then(|rest| rest.strip_suffix(".pem")).is_some_and(|it| it.parse::<u64>().is_ok())
+    };
+    let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = files.filter(is_record).chain([certificate_path(dir, stem)]);
+    paths.filter(|path| path.is_file()).map(|path| read(&path)).collect()
+}
+
+/// The records are plain files, so that `cp DIR/*` takes them along.
+fn record_prefix(stem: &str) -> String {
+    format!("issued.{stem}.")
 }
 
 /// Writes all `files`, with their contents and modes, and only then puts them into place.
@@ -100,7 +108,6 @@ fn replace(files: &[(&Path, &[u8], u32)]) -> Result<(), TlsError> {
     })
 }
 
-const ISSUED: &str = "issued";
 const KEY_MODE: u32 = 0o600;
 const CERTIFICATE_MODE: u32 = 0o644;
 
