@@ -20,8 +20,8 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// The filters that turn their arguments into text or a number. Even in the strict mode, many of
 /// them would take a missing value for an empty one.
-const CHECKED_FILTERS: &str = "abs bool capitalize e escape float format indent int join lines \
-    lower pprint replace round safe split string sum title tojson trim upper";
+const CHECKED_FILTERS: &str = "abs bool capitalize e escape float format fromjson indent int \
+    join lines lower pprint replace round safe split string sum title tojson trim upper";
 
 pub(super) struct Template {
     environment: Environment<'static>,
