@@ -420,6 +420,23 @@ fn corrupt_journal_file_is_written_again_from_memory() {
 }
 
 #[test]
+fn corrupt_journal_file_that_no_restart_needs_is_written_again_too() {
+    let mut fixture = Fixture::with_undo(5);
+    fixture.set(0, 100);
+    fixture.flush();
+    let number = fixture.store.files().journal().map(|(number, _)| number).max().unwrap();
+    // The purge calls for a new base, and the compacted changes stay in memory.
+    fixture.write(Write::Compact { revision: fixture.store.revision() });
+    fixture.write(Write::PurgeKeys(KeyRange::Key("other".into())));
+    fixture.flush();
+    assert!(fixture.store.mark_corrupt_journal(number));
+    fixture.flush();
+    assert!(fixture.store.files().journal().all(|(kept, _)| kept != number));
+    fixture.collect();
+    assert_eq!(fixture.changes_after(6).unwrap().changes.len(), 1);
+}
+
+#[test]
 fn purge_reaches_the_journal_the_values_that_it_pins_and_the_names_of_deleted_keys() {
     let mut fixture = Fixture::with_undo(5);
     // A block with so little in it is not compressed, so a search finds what it has.

@@ -248,7 +248,7 @@ impl Store {
             || self.journal.files.progress.revision < self.jumped_to()
     }
 
-    /// Whether a restart would fail, unless a checkpoint precedes it.
+    /// Whether the next checkpoint has to replace a file. A restart before that may fail.
     pub fn has_corrupt_journal(&self) -> bool {
         !self.journal.corrupt.is_empty()
     }
@@ -263,8 +263,8 @@ impl Store {
     }
 
     /// Records that the journal file with this `number` is corrupt. The undo history up to its end
-    /// is lost. If a restart needs the file, the next checkpoint replaces it from memory.
-    /// Returns whether that is so, and was not known before.
+    /// is lost, as far as it has left the memory. If anything still needs the file, the next
+    /// checkpoint replaces it. Returns whether that is so, and was not known before.
     pub fn mark_corrupt_journal(&mut self, number: u64) -> bool {
         let is_new = !self.journal.corrupt.contains(&number);
         self.journal.corrupt.extend(is_new.then_some(number));
@@ -292,7 +292,10 @@ impl Store {
         let Journal { files, undo, corrupt, .. } = &mut self.journal;
         let oldest = undo.map_or(Revision(u64::MAX), |undo| undo.oldest.revision);
         JournalFiles::drop_until(files, oldest);
-        corrupt.retain(|number| files.needed_at_restart().any(|file| file.entry.number == *number));
+        // A file that no restart needs may still have changes above the floor. A purge could not
+        // erase those, and the undo history would later rely on them.
+        let kept = || files.needed_at_restart().chain(files.changes.iter().map(|it| &it.file));
+        corrupt.retain(|number| kept().any(|file| file.entry.number == *number));
         self.values.advance_horizon(oldest.min(floor), files.progress.compacted);
     }
 
