@@ -29,7 +29,7 @@ fn permit_if(is_permitted: bool) -> Verdict {
 struct Restricted<'a> {
     auth: &'a Auth,
     user: &'a User,
-    /// The union of its roles, if it has many.
+    /// The union of its roles, if it has several.
     union: Option<Arc<Role>>,
 }
 

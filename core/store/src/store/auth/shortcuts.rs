@@ -12,9 +12,6 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Visiting up to this many roles for each key is faster than looking up their union.
-const VISITED_ROLES_MAX: usize = 4;
-
 /// The most permissions in all unions together, which then take about 3 MiB. The roles of further
 /// users are visited one by one.
 const UNITED_PERMISSIONS_MAX: usize = 16_384;
@@ -62,9 +59,9 @@ impl Auth {
         user.roles.iter().filter_map(|name| self.roles.get(name))
     }
 
-    /// One role with the permissions of all roles of the user called `name`, if it has many.
+    /// One role with the permissions of all roles of the user called `name`, if it has several.
     pub(super) fn union_of_roles(&self, name: &Name, user: &User) -> Option<Arc<Role>> {
-        if user.roles.len() <= VISITED_ROLES_MAX {
+        if user.roles.len() < 2 {
             return None;
         }
         let mut unions = self.shortcuts.unions.lock().unwrap_or_else(PoisonError::into_inner);
