@@ -174,10 +174,11 @@ impl PrefixRow {
 
     /// The prefix as text.
     pub fn name(&self) -> String {
-        if self.prefix().is_empty() {
-            "(other keys)".to_owned()
-        } else {
-            escape::key(self.prefix())
+        const OTHERS: &str = "(other keys)";
+        match escape::key(self.prefix()) {
+            _ if self.prefix().is_empty() => OTHERS.to_owned(),
+            name if name == OTHERS => format!("\"{name}\""),
+            name => name,
         }
     }
 

@@ -21,6 +21,7 @@ use crate::browser::tab::Tab;
 use crate::browser::{address, notice};
 use raft_kv_admin::load::Measure;
 use raft_kv_protocol::time::Instant;
+use std::cell::Cell;
 use std::rc::Rc;
 use web_sys::Element;
 
@@ -110,6 +111,7 @@ impl Tab for ClusterTab {
             match Seed::parse(endpoint, is_page_secure()?) {
                 Some(seed)
                     if self.feed().is_some_and(|feed| feed.pool.seed().url() == seed.url()) => {}
+                Some(_) if !self.may_discard_work() => {}
                 Some(seed) => {
                     let own = Seed::of_page()?.filter(|own| own.url() == seed.url());
                     return self.attach(own.or(Some(seed)));
@@ -130,7 +132,8 @@ impl Tab for ClusterTab {
         match (verb, argument.parse()) {
             ("fork", _) => return self.fork(),
             ("close-file", _) => return self.attach(Seed::of_page()?),
-            ("log-out", _) => return self.log_out(),
+            ("log-out", _) if self.may_discard_work() => return self.log_out(),
+            ("log-out", _) => {}
             ("open", _) => return address::navigate(argument),
             ("zone", _) => {
                 USES_UTC.set(!USES_UTC.get());
@@ -209,6 +212,9 @@ impl Tab for ClusterTab {
             Ok(recording) => recording,
             Err(message) => return notice::show(&message),
         };
+        if !self.may_discard_work() {
+            return Ok(());
+        }
         if recording.is_truncated {
             notice::show("The last line of this recording is incomplete, and was ignored.")?;
         }
@@ -223,6 +229,14 @@ impl Tab for ClusterTab {
 impl ClusterTab {
     fn feed(&self) -> Option<&Feed> {
         self.source.as_ref()?.feed()
+    }
+
+    /// Asks the user before another source replaces the keys, if that would lose any work.
+    fn may_discard_work(&self) -> bool {
+        let answer = Rc::new(Cell::new(false));
+        let shared = answer.clone();
+        self.keys.update(move |keys| keys.may_discard_work().map(|it| shared.set(it)));
+        answer.get()
     }
 
     /// Discards everything shown, and connects to `seed` if there is one.

@@ -43,7 +43,7 @@ pub fn buttons(sides: &SideClients) -> Vec<VNode> {
 /// The advice on what to try during a partition.
 pub fn advice(sides: &SideClients) -> Vec<VNode> {
     let rewind = sides.rewind_to.map(|step| {
-        VNode::button(format!("go:{step}")).class("small").text("Rewind to the partition")
+        VNode::button(format!("play-from:{step}")).class("small").text("Rewind to the partition")
     });
     sides.advice.iter().map(|text| VNode::new("span").text(text.clone())).chain(rewind).collect()
 }

@@ -133,6 +133,10 @@ impl Tab for SandboxTab {
             "start" => player.seek(0),
             "end" => player.seek_end(),
             "go" => player.seek(argument.parse().unwrap_or(player.run().steps())),
+            "play-from" => {
+                player.seek(argument.parse().unwrap_or(player.run().steps()));
+                player.toggle_playing();
+            }
             "branch" => self.switch_branch(argument),
             "zoom" => self.screen.timeline.zoom(argument),
             "panel" => self.screen.set_panel(argument),

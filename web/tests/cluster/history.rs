@@ -316,6 +316,35 @@ fn node_that_is_still_down_counts_towards_an_outage() {
 }
 
 #[test]
+fn outage_stays_when_a_hung_node_returns_with_its_history() {
+    let lost = |node| NodeEvent::PeerLost { node: NodeId(node) };
+    let resumed = |paused_ms| NodeEvent::CommitsResumed { term: Term(2), paused_ms };
+    let started = NodeEvent::Started { version: "1".into(), term: Term(1) };
+    let (stopped, stalled) =
+        (NodeEvent::Stopped { is_clean: false }, NodeEvent::Stalled { duration_ms: 25_100 });
+    let mut history = NodeHistories::default();
+    for (node, events) in [
+        (
+            1,
+            vec![
+                (1_000, follows(2, 1)),
+                (5_000, lost(3)),
+                (20_400, follows(2, 2)),
+                (20_500, resumed(10_500)),
+            ],
+        ),
+        (2, vec![(10_000, stopped), (20_000, started)]),
+        (3, vec![(1_000, follows(2, 1)), (30_000, stalled), (30_050, resumed(51))]),
+    ] {
+        history.add(NodeId(node), node_history(0, &events), NOW..=NOW);
+    }
+    let outage = &past_of(&history).incidents[0];
+    assert_eq!(outage.title, "A majority was out of reach for 10 s");
+    assert!(outage.reason.contains("Node 3 hung"), "{outage:?}");
+    assert_eq!((outage.downtimes.len(), outage.pause), (2, Some(Duration::from_millis(10_500))));
+}
+
+#[test]
 fn a_restore_a_crash_loop_and_a_mass_delete_are_incidents_and_init_is_none() {
     let started = |term| NodeEvent::Started { version: "1".into(), term: Term(term) };
     let stopped = |is_clean| NodeEvent::Stopped { is_clean };

@@ -233,6 +233,11 @@ fn user_who_is_too_late_for_the_minority_can_rewind() {
 }
 
 #[test]
+fn user_whose_minority_has_no_leader_is_told_to_try_again() {
+    assert!(advises(&scene(&five("split-1-2 1")), "partition again once a node leads"));
+}
+
+#[test]
 fn many_unconfirmed_writes_pass_the_checks() {
     let mut run = five("split-4-5");
     (0..30).for_each(|value| send_from(&mut run, "Minority", &format!("set-x-a{value}")));

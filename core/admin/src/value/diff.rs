@@ -7,6 +7,7 @@ use similar::{DiffOp, DiffTag, group_diff_ops};
 
 /// How many unchanged lines are shown around a change.
 const CONTEXT_LINES: usize = 2;
+const CONTEXT_BYTES_MAX: usize = 120;
 
 /// A diff ends after this many rows, and a longer line takes several.
 const ROWS_MAX: usize = 1_000;
@@ -55,17 +56,23 @@ pub fn rows(old: Value<'_>, new: Value<'_>, format: Option<Format>) -> Rows {
     for hunk in group_diff_ops(compare(&old, &new), CONTEXT_LINES) {
         rows.extend((!rows.is_empty()).then(|| note("⋯")));
         for (tag, removed, added) in hunk.iter().map(DiffOp::as_tag_tuple) {
-            let marks = match tag {
-                DiffTag::Equal => [(Mark::Context, &old[removed]), (Mark::Context, &[][..])],
-                _ => [(Mark::Removed, &old[removed]), (Mark::Added, &new[added])],
-            };
-            for (mark, lines) in marks {
-                let room = ROWS_MAX.saturating_sub(rows.len());
-                rows.extend(lines.iter().take(room).map(|line| (mark, line.text.clone())));
+            let room = ROWS_MAX.saturating_sub(rows.len());
+            if tag == DiffTag::Equal {
+                rows.extend(old[removed].iter().take(room).map(context));
+                continue;
+            }
+            // The old lines must not crowd out the new ones.
+            let old_rows = removed.len().min(room - added.len().min(room / 2));
+            let sides = [
+                (Mark::Removed, &old[removed], old_rows),
+                (Mark::Added, &new[added], room - old_rows),
+            ];
+            for (mark, lines, count) in sides {
+                rows.extend(lines.iter().take(count).map(|line| (mark, line.text.clone())));
             }
         }
         if rows.len() >= ROWS_MAX {
-            rows.push(note("The rest of the diff is too long. Show each version by itself."));
+            rows.push(note("The values have more differences than can be shown here."));
             break;
         }
     }
@@ -73,6 +80,12 @@ pub fn rows(old: Value<'_>, new: Value<'_>, format: Option<Format>) -> Rows {
         rows.push(note("The values differ only in bytes that this format does not show."));
     }
     rows
+}
+
+/// A long unchanged line is cut, so that it cannot push the change out of view.
+fn context(line: &Line) -> (Mark, String) {
+    let shown = &line.text[..line.text.floor_char_boundary(CONTEXT_BYTES_MAX)];
+    (Mark::Context, [shown, if shown.len() < line.text.len() { "…" } else { "" }].concat())
 }
 
 /// The first changed field of a structured value, such as `replicas: 3 → 5`. Kubernetes changes the

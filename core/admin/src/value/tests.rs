@@ -134,7 +134,14 @@ fn diff_has_only_the_changed_lines_and_is_bounded() {
     assert_eq!(changes("a\nb\nc", "a\nB\nc"), expected);
     let lines =
         |parity| (0..100_000).map(|it| format!("{}\n", 2 * it + parity)).collect::<String>();
-    assert_eq!(changes(lines(0), lines(1)).len(), 1_000);
+    let replaced = changes(lines(0), lines(1));
+    assert_eq!(
+        (replaced.len(), replaced[499].0, replaced[500].0),
+        (1_000, Mark::Removed, Mark::Added)
+    );
+    let edited = lines(0).replace("\n10\n", "\nten\nnew\n").replace("\n190000\n", "\n");
+    let texts = Vec::from_iter(changes(lines(0), edited).into_iter().map(|(_, text)| text));
+    assert_eq!(texts, ["10", "ten", "new", "190000"]);
     let long = "€".repeat(100_000);
     let rows = changes(long.clone() + "a", long + "b");
     assert!(rows.len() == 2 && rows[1].1.ends_with("€b") && rows[1].1.len() <= 1_000);

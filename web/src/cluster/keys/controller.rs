@@ -219,6 +219,13 @@ impl KeyBrowser {
         }
     }
 
+    /// Whether there is no unsaved work, or the user agrees to lose it.
+    pub fn may_discard_work(&mut self) -> Result<bool> {
+        self.read_draft()?;
+        let question = "This discards your unsaved drafts and unfinished plans. Continue?";
+        Ok(!self.model.has_unsaved_work() || dom::window().confirm_with_message(question)?)
+    }
+
     /// Makes the browser ask before it drops unsaved work.
     fn on_unload(&mut self, event: &Event) -> Result {
         self.read_draft()?;

@@ -12,6 +12,9 @@ use std::time::Duration;
 /// A leader that steps down within this time after a stall does so because of the stall.
 const STEP_DOWN_DELAY: Duration = Duration::from_millis(100);
 
+/// How far the times of two nodes' events may be off against each other.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(1);
+
 /// An election that produced a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Election {
@@ -149,11 +152,13 @@ fn cause(
 }
 
 /// When commits resumed, and after how long. A follower's measurement includes any time for which
-/// it was cut off, so the leader's is preferred, and then the shortest.
+/// it was cut off, so the leader's is preferred, and then the shortest. One that began well after
+/// the election is that of a node which has woken up to old messages.
 fn resumption(leader: NodeId, term: Term, after: &[ClusterEvent]) -> Option<(Instant, Duration)> {
     let measurements = after.iter().filter_map(|it| match it.event {
         NodeEvent::CommitsResumed { term: resumed, paused_ms } if resumed == term => {
-            Some((it.node != leader, paused_ms, it.at))
+            let is_late = it.at - Duration::from_millis(paused_ms) > after[0].at + CLOCK_ERROR_MAX;
+            (!is_late).then_some((it.node != leader, paused_ms, it.at))
         }
         _ => None,
     });

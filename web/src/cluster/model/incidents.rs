@@ -182,7 +182,8 @@ fn outage(
         list_nodes(BTreeSet::from_iter(matching)).map(|nodes| capitalize(&nodes))
     };
     let unrecorded = stopped(Stop::LostContact);
-    let state = if unrecorded.is_some() { "out of reach" } else { "down" };
+    let stalled = stopped(Stop::Stall);
+    let state = if unrecorded.is_some() || stalled.is_some() { "out of reach" } else { "down" };
     let title = match outage.all_down.filter(|_| unrecorded.is_none()) {
         _ if !outage.is_over => format!("A majority is {state}"),
         Some(length) => format!("All nodes were down for {}", format::duration(length)),
@@ -191,6 +192,7 @@ fn outage(
     let sentences = [
         stopped(Stop::Crash).map(|nodes| format!("{nodes} stopped without a shutdown.")),
         stopped(Stop::Shutdown).map(|nodes| format!("{nodes} shut down.")),
+        stalled.map(|nodes| format!("{nodes} hung, or ran short of CPU.")),
         unrecorded.map(|nodes| format!("{nodes} left no history of that time.")),
         load_before(history, from),
         Some(event_before(outage, events)),

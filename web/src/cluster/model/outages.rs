@@ -48,6 +48,8 @@ pub enum Stop {
     Shutdown,
     /// Its own history is missing, and another node has lost contact with it.
     LostContact,
+    /// It was suspended or short of CPU, and another node has lost contact with it.
+    Stall,
 }
 
 /// The outages of a cluster that now has these `voters`, oldest first.
@@ -80,6 +82,9 @@ pub(super) fn find(
                     && (node == event.node || !history.covers(node, event.at)) =>
             {
                 stopped = Some((node, Stop::LostContact));
+            }
+            NodeEvent::PeerLost { node } if history.stall_at(node, event.at).is_some() => {
+                stopped = Some((node, Stop::Stall));
             }
             NodeEvent::PeerBack { node } => peer_back = Some(node),
             NodeEvent::Raft(Event::ConfigurationAdopted { ref configuration, .. }) => {

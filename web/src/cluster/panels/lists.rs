@@ -92,7 +92,11 @@ pub fn events(events: &[ClusterEvent], position: Option<usize>, clock: Clock) ->
 fn downtimes(incident: &Incident, clock: Clock) -> impl Iterator<Item = String> {
     let latest = &incident.downtimes[incident.downtimes.len().saturating_sub(DOWNTIMES_MAX)..];
     latest.iter().map(move |&Downtime { node, stop, from, until }| {
-        let state = if stop == Stop::LostContact { "out of reach" } else { "down" };
+        let state = match stop {
+            Stop::Crash | Stop::Shutdown => "down",
+            Stop::LostContact => "out of reach",
+            Stop::Stall => "hung",
+        };
         let start = clock.second(from);
         match until {
             Some(until) => format!(

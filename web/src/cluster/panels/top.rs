@@ -103,7 +103,7 @@ pub fn remark(top: &Top, measurements: &[Measurement], state: Option<&ClusterSta
         (Some(error), _) => {
             format!("A node has refused: {}.", format::truncate(&error.to_string()))
         }
-        (None, Some(nodes)) => format!("No figures yet from {nodes}."),
+        (None, Some(nodes)) => format!("There are no recent figures from {nodes}."),
         (None, None) => load::older_nodes(measurements).unwrap_or_default(),
     }
 }

@@ -18,10 +18,7 @@ pub(super) fn build(run: &Run, scene: &Scene) -> SideClients {
     let (majority, minorities): (Vec<&Side>, Vec<&Side>) =
         scene.sides.iter().partition(|side| side.has_quorum);
     let is_simple = (majority.len(), minorities.len()) == (1, 1);
-    let mut sides: Vec<&Side> = minorities.iter().chain(&majority).copied().collect();
-    // The buttons keep their places when the leader changes.
-    sides.sort_by_key(|side| (side.has_quorum, side.nodes.iter().min()));
-    let client = |side: &&Side| {
+    let client = |side: &Side| {
         let name = match (is_simple, side.has_quorum) {
             (true, true) => "Majority".to_owned(),
             (true, false) => "Minority".to_owned(),
@@ -32,13 +29,15 @@ pub(super) fn build(run: &Run, scene: &Scene) -> SideClients {
         };
         SideClient { name, place: leader_of(scene, side).map_or(side.nodes[0], |node| node.id) }
     };
-    let (advice, rewind_to) = match sides[..] {
-        [minority, majority] if is_simple && !scene.is_unsafe => {
-            advise(run, scene, minority, majority)
-        }
-        _ => (None, None),
+    let (advice, rewind_to) = if is_simple && !scene.is_unsafe {
+        advise(run, scene, minorities[0], majority[0])
+    } else {
+        (None, None)
     };
-    SideClients { clients: sides.iter().map(client).collect(), advice, rewind_to }
+    // The buttons are in the order of the sides on the stage.
+    let mut sides = Vec::from_iter(&scene.sides);
+    sides.sort_by_key(|side| side.nodes.iter().min());
+    SideClients { clients: sides.into_iter().map(client).collect(), advice, rewind_to }
 }
 
 fn nodes_of<'a>(scene: &'a Scene, side: &'a Side) -> impl Iterator<Item = &'a Node> {
@@ -92,6 +91,10 @@ fn advise(
             let advice = format!("Node {node} has stepped down, so the minority accepts no write.");
             (Some(advice), Some(events[start].step))
         }
-        None => (None, None),
+        None => {
+            let advice = "The minority has no leader. To see an entry replaced, heal, and \
+                          partition again once a node leads.";
+            (Some(advice.to_owned()), None)
+        }
     }
 }
