@@ -11,13 +11,13 @@ use crate::network::{Endpoint, Flight, Packet};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_consensus::Event as RaftEvent;
-use raft_kv_protocol::error::Error;
+use raft_kv_protocol::error::{ConfChangeError, Error};
 use raft_kv_protocol::id::{Incarnation, NodeId, Process, StartId, Ticket};
 use raft_kv_protocol::request::Request;
 use raft_kv_protocol::time::Instant;
 use raft_kv_protocol::wire::{Frame, PeerId};
 use raft_kv_replica::link::{self, ConnectionId, Failure, Links, Output, Part, PeerFrame, Prefix};
-use raft_kv_replica::{Envelope, Input, PeerBody};
+use raft_kv_replica::{Envelope, Input, PeerBody, Replica};
 use raft_kv_store::fair::Flow;
 use std::time::Duration;
 
@@ -385,7 +385,9 @@ impl Cluster {
                 {
                     Ok(connection) => socket.connection = Some(connection),
                     Err(error) => {
-                        check_goodbye(node.id, Some(&error))?;
+                        if !is_removed_and_outdated(node.replica.as_ref(), &error) {
+                            check_goodbye(node.id, Some(&error))?;
+                        }
                         self.close_socket(id, Some(error));
                     }
                 }
@@ -396,7 +398,16 @@ impl Cluster {
     }
 }
 
-/// Simulated nodes follow the protocol, so only a second process is a reason for a goodbye.
+/// Whether a hello is refused because the cluster's version was raised after its sender's removal.
+/// The version must never exceed what a member supports.
+fn is_removed_and_outdated(replica: Option<&Replica>, error: &Error) -> bool {
+    let Error::Refused { reason: ConfChangeError::TooOld { node, .. } } = error else {
+        return false;
+    };
+    replica.is_some_and(|replica| !replica.raft().configuration().members.contains_key(node))
+}
+
+/// Simulated members follow the protocol, so only a second process is a reason for a goodbye.
 fn check_goodbye(node: NodeId, goodbye: Option<&Error>) -> Check {
     let is_justified =
         matches!(goodbye, None | Some(Error::NodeTaken { .. } | Error::OlderCopy { .. }));
