@@ -222,7 +222,8 @@ fn empty_node_advises_the_restore_of_its_archive(page: &Page) {
     wait_until("the node responds", || cluster.cli(["status"]).code == 0);
     open(page, &cluster, 1, "");
     wait_for_health(page, "No cluster", "danger");
-    page.browser.wait_for_text("#health", "raft-cli restore s3://backups/db", TIMEOUT);
+    // Without TLS, raft-cli cannot prove to an empty node that it is root.
+    page.browser.wait_for_text("#health", "raft-kv restore s3://backups/db", TIMEOUT);
     leave(page);
 }
 

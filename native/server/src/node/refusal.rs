@@ -64,11 +64,18 @@ pub(super) fn awaited_message(options: &NodeOptions, awaited: &Awaited) -> Strin
             let archive = options.archive.as_deref();
             let (source, flag) = archive.map_or(("BACKUP", ""), |url| (url, " --empty"));
             let source = shell::word(source);
+            // raft-cli needs root's certificate for both.
+            let (restore, remotely) = if options.tls.is_some() {
+                (format!("run `raft-cli restore {source}`"), format!("`raft-cli init{flag}`, or "))
+            } else {
+                let restore = format!("stop each and run `raft-kv restore {source} --replace`");
+                (restore, String::new())
+            };
             format!(
                 "the data directory is empty, so this node waits for an existing cluster; if all \
-                 nodes have lost their data, run `raft-cli restore {source}`; to create a new, \
-                 empty cluster, run `raft-cli init{flag}`, or `raft-kv init{flag} --data-dir \
-                 {dir}` on a majority of the initial members"
+                 nodes have lost their data, {restore}; to create a new, empty cluster, run \
+                 {remotely}`raft-kv init{flag} --data-dir {dir}` on a majority of the initial \
+                 members"
             )
         }
         Awaited::Members(members) => {
