@@ -234,6 +234,41 @@ fn direct_calls_are_answered_like_those_that_tonic_serves() {
 }
 
 #[test]
+fn watch_requests_that_arrive_together_are_answered_as_if_one_by_one() {
+    let create = |watch_id, start_revision| {
+        let request = pb::WatchCreateRequest { watch_id, start_revision, ..Default::default() };
+        RequestUnion::CreateRequest(request)
+    };
+    let cancel = |watch_id| RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id });
+    // Each request with its response's ID, and whether that says created and canceled.
+    let steps = [
+        (create(1, 0), Some((1, true, false))),
+        (create(0, 0), Some((0, true, false))),
+        (create(0, 0), Some((2, true, false))),
+        (create(0, -1), Some((-1, true, true))),
+        (create(2, 0), Some((-1, true, true))),
+        (create(3, 0), Some((3, true, false))),
+        (cancel(3), Some((3, false, true))),
+        (cancel(3), None),
+        (create(0, 0), Some((3, true, false))),
+    ];
+    let created = (4..500).map(|id| (create(0, 0), Some((id, true, false))));
+    let canceled = (0..500).map(|id| (cancel(id), Some((id, false, true))));
+    let (requests, expected): (Vec<_>, Vec<_>) =
+        steps.into_iter().chain(created).chain(canceled).unzip();
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let requests = requests.into_iter().map(|it| pb::WatchRequest { request_union: Some(it) });
+        let mut client = WatchClient::new(connect(&cluster, 1).await);
+        let mut responses = client.watch(stream::iter(requests)).await.unwrap().into_inner();
+        for expected in expected.into_iter().flatten() {
+            let found = next(&mut responses).await.unwrap();
+            assert_eq!((found.watch_id, found.created, found.canceled), expected);
+        }
+    });
+}
+
+#[test]
 fn each_renewal_on_a_stream_is_answered_once() {
     let cluster = Cluster::start_with_size(1, 0);
     block_on(async {
