@@ -188,7 +188,7 @@ fn wasm_lints() -> Result {
 fn macos_lints() -> Result {
     const MACOS: &str = "aarch64-apple-darwin";
     tools::rust_target(MACOS)?;
-    let stand_ins = ["CC", "AR"].map(|tool| (format!("{tool}_{MACOS}"), "true"));
+    let stand_ins = ["CC", "CXX", "AR"].map(|tool| (format!("{tool}_{MACOS}"), "true"));
     run::run(clippy(&["--workspace", "--target", MACOS]).envs(stand_ins))
 }
 
