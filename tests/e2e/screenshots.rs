@@ -109,6 +109,7 @@ fn pictures_of_the_cluster(page: &Page) {
     browser.set_viewport(WIDE);
     browser.open(&format!("http://{}/", cluster.address(cluster.leader())));
     browser.wait_for_text("#last-incident", "paused", WAIT_TIMEOUT);
+    browser.wait_for_text("body", "A sample of", WAIT_TIMEOUT);
     browser.screenshot(&readme_image("cluster.png"));
     browser.open("about:blank");
     browser.console();
