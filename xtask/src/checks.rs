@@ -36,8 +36,8 @@ Runs what CI runs and stops at the first step that fails.
   wasm       the page's own tests, with wasm-pack in headless Chromium
 
 Each step installs what it needs; only the last two need wasm or a browser. The
-wasm target comes from rustup. The linters, wasm-bindgen, wasm-pack, axe-core and
-nginx go into target/tools. As root on Debian it also installs Chromium, npm,
+wasm target comes from rustup. The linters, wasm-bindgen, wasm-pack and axe-core
+go into target/tools. As root on Debian it also installs Chromium, nginx, npm,
 curl, strace and iproute2; elsewhere it names what is missing. A test that needs
 privileges it does not have prints SKIPPED, or fails if the variable CI is set.
 

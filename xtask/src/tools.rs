@@ -405,10 +405,17 @@ pub(crate) fn age(variable: &str, name: &str) -> Result<PathBuf> {
     from_conda(variable, name, "age")
 }
 
-/// Finds nginx, or installs it with micromamba, or else from the system's packages.
+/// Finds nginx, or installs it from the system's packages, or else with micromamba.
 pub(crate) fn nginx() -> Result<PathBuf> {
-    let found = || from_conda("NGINX", "nginx", "nginx");
-    found().or_else(|_| apt_install(&["nginx-light"]).and_then(|()| found()))
+    // As root, conda-forge's build needs a group `nobody`, which Debian does not have.
+    let debians = Path::new("/usr/sbin/nginx");
+    if find("NGINX", "nginx")?.is_none() {
+        apt_install(&["nginx-light"])?;
+        if debians.exists() {
+            return Ok(debians.into());
+        }
+    }
+    from_conda("NGINX", "nginx", "nginx")
 }
 
 /// Finds a program, or installs it into target/tools from a `package` of conda-forge.
