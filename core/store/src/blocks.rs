@@ -12,6 +12,7 @@ use crate::checksum::crc32;
 use raft_kv_protocol::bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// LZ4 cannot compress by more than this factor.
 const RATIO_MAX: u64 = 256;
@@ -44,6 +45,16 @@ pub trait ReadAt {
     fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), ReadFault> {
         self.read(offset, buffer).map_err(|Corrupt| ReadFault::Corrupt)
     }
+
+    /// Like [`ReadAt::read`], but tries only once, and returns whether it has succeeded. This is for
+    /// reading ahead: a bad sector among bytes that nobody needs must not stop the node.
+    fn try_read(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        self.read(offset, buffer).is_ok()
+    }
+
+    /// Advises the system that many of these bytes will be read soon. It may then bring them into
+    /// its own cache with one request to the device.
+    fn prefetch(&self, _bytes: Range<u64>) {}
 
     /// Reports that a block of this file has been decompressed to `bytes`.
     fn on_decompressed(&self, _bytes: u64) {}
@@ -93,6 +104,11 @@ pub(crate) struct Block {
 }
 
 impl Block {
+    /// The offset of whatever follows the block in its file.
+    pub(crate) fn end(self) -> u64 {
+        self.offset.saturating_add(self.bytes.into())
+    }
+
     /// What follows the encoded block at the start of `bytes`. Each of its fields is a varint.
     pub(crate) fn skip(bytes: &[u8]) -> Option<&[u8]> {
         const FIELDS: usize = 4;

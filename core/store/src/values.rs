@@ -43,6 +43,9 @@
 //! and its first page, which leads to the block. Each arrow carries the checksum of what it points
 //! to, so a file of another node or of another time counts as corrupt too.
 //!
+//! A page and its blocks form an *extent*. Whatever needs many values reads them in the order of
+//! their numbers, and takes an extent with one read if it needs an eighth of it.
+//!
 //! A handle does not name a file, so a rewrite moves a value without changing any version. A
 //! collector that has to update the index can race with a delete, and revive the key (Badger
 //! #2143).
@@ -66,10 +69,12 @@ mod file_set;
 mod repair;
 mod usage;
 mod value;
+mod window;
 
 pub use collection::Collection;
 pub use file::CorruptFile;
-pub use file::ValueReader;
+pub(crate) use file::Outlook;
+pub use file::{ValueReader, WriteError};
 pub use file_set::FileSet;
 pub use file_set::Manifest;
 pub use value::{Handle, Reference, Value, ValueId, encoding};
@@ -78,7 +83,7 @@ use crate::blocks::NoSpace;
 use crate::checksum::crc32;
 use crate::files::Directory;
 use cache::Cache;
-use file::{ValueFile, WriteError};
+use file::ValueFile;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::ValueLimits;
 use raft_kv_protocol::id::{Index, Revision};
@@ -161,6 +166,21 @@ impl Values {
     /// The bytes of `value`. Blocks if it is cold.
     pub fn read(&self, value: &Value, reader: &mut ValueReader) -> Result<Bytes, CorruptFile> {
         self.peek(value).cloned().or_else(|handle| self.files.read(handle, reader))
+    }
+
+    /// Has `reader` read the neighbours of the first of the `upcoming` values together with it, if
+    /// that is worth it. Their numbers must ascend. Call this before reading each of them. Blocks.
+    pub(crate) fn read_ahead(
+        &self,
+        upcoming: impl Iterator<Item = Handle> + Clone,
+        outlook: Outlook,
+        reader: &mut ValueReader,
+    ) {
+        let is_cold = |handle: &Handle| self.peek(&Value::Stored(*handle)).is_err();
+        let first = upcoming.clone().next().filter(|first| !reader.planned.contains(&first.id));
+        if let Some(first) = first.filter(is_cold) {
+            self.files.read_ahead(first, upcoming, outlook, reader);
+        }
     }
 
     /// The checksum of `value`. If it is in memory, that is computed again, to detect corruption
@@ -443,11 +463,15 @@ impl Values {
         directory: &mut dyn Directory,
     ) -> Result<Vec<ValueFile>, WriteError> {
         let mut reader = ValueReader::default();
-        let mut read =
-            |Reference { handle, death }| match self.read(&Value::Stored(handle), &mut reader) {
+        let mut upcoming = references.iter().map(|reference| reference.handle);
+        let mut read = |Reference { handle, death }| {
+            self.read_ahead(upcoming.clone(), Outlook::default(), &mut reader);
+            upcoming.next();
+            match self.read(&Value::Stored(handle), &mut reader) {
                 Err(_) if death.is_some_and(|death| death <= floor) => Ok(None),
                 result => result.map(Some),
-            };
+            }
+        };
         let runs = file::split(references, self.limits.file_bytes, usize::MAX);
         runs.map(|run| ValueFile::write(run, self.limits.block_bytes, directory, &mut read))
             .collect()
@@ -464,8 +488,11 @@ impl Values {
         let mut handles = Vec::from_iter(references.map(|reference| reference.handle));
         handles.sort_unstable();
         let mut reader = ValueReader::default();
-        let read = |handle| self.read(&Value::Stored(handle), &mut reader).map(drop);
-        handles.into_iter().try_for_each(read)
+        for (index, handle) in handles.iter().enumerate() {
+            self.read_ahead(handles[index..].iter().copied(), Outlook::default(), &mut reader);
+            self.read(&Value::Stored(*handle), &mut reader)?;
+        }
+        Ok(())
     }
 
     /// Compares the counts of each file with the values that are `current`. Returns the number of a

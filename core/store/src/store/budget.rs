@@ -2,7 +2,7 @@
 
 use crate::store::failure::Failure;
 use crate::store::version::Version;
-use crate::values::{CorruptFile, Handle, Value, ValueId, ValueReader, Values};
+use crate::values::{CorruptFile, Handle, Outlook, Value, ValueId, ValueReader, Values};
 use raft_kv_protocol::api::Item;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::error::Error;
@@ -245,6 +245,18 @@ impl WorkBudget {
             return Err(ReadError::Cold);
         }
         Ok(values.files().read(handle, &mut self.cold().reader)?)
+    }
+
+    /// Does as [`Values::read_ahead`], if the operation may wait for the disk.
+    pub(super) fn read_ahead(
+        &mut self,
+        values: &Values,
+        upcoming: impl Iterator<Item = Handle> + Clone,
+        outlook: Outlook,
+    ) {
+        if self.may_block {
+            values.read_ahead(upcoming, outlook, &mut self.cold().reader);
+        }
     }
 
     /// Keeps the `bytes` of a cold value that has been compared, if there is room for them.

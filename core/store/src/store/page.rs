@@ -2,7 +2,7 @@
 
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::version::Version;
-use crate::values::{Handle, Values};
+use crate::values::{Handle, Outlook, Values};
 use raft_kv_protocol::api::{Item, Range};
 use raft_kv_protocol::order::Order as _;
 
@@ -94,16 +94,25 @@ impl Page {
         self.items.len()
     }
 
-    /// Returns the items. It reads their cold values in the order of the files, so that neighbours
-    /// share a block and the system can read ahead. A result that is only measured reads none.
+    /// The mean length of the cold values per item, in bytes.
+    pub(super) fn cold_bytes_per_item(&self) -> u64 {
+        let bytes: u64 = self.cold.iter().map(|(handle, _)| u64::from(handle.length)).sum();
+        bytes / self.count.max(1)
+    }
+
+    /// Returns the items. It reads their cold values in the order of the files, and neighbours
+    /// together. A result that is only measured reads none.
     pub(super) fn into_items(
         mut self,
         values: &Values,
+        outlook: Outlook,
         budget: &mut WorkBudget,
     ) -> Result<Vec<Item>, ReadError> {
         if !self.cold.is_empty() && budget.shortfall().is_none() {
             self.cold.order();
-            for (handle, place) in self.cold {
+            for (index, &(handle, place)) in self.cold.iter().enumerate() {
+                let upcoming = self.cold[index..].iter().map(|(handle, _)| *handle);
+                budget.read_ahead(values, upcoming, outlook);
                 self.items[place].value = Some(budget.load(values, handle)?);
             }
         }

@@ -5,7 +5,7 @@ use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::journal::Reader;
 use crate::store::page::Page;
 use crate::store::version::{Position, Version};
-use crate::values::{CorruptFile, ValueReader};
+use crate::values::{CorruptFile, Outlook, ValueReader};
 use raft_kv_protocol::api::{
     Item, KeyHistory, LeaseBatch, LeaseInfo, LeaseList, Range, RangeResult, Renewed,
 };
@@ -140,7 +140,7 @@ impl Store {
         }
         let pause = if has_room { undo.versions(key, (end, has_item), budget, add)? } else { None };
         let is_cut = page.is_cut;
-        let items = page.into_items(&self.values, budget)?;
+        let items = page.into_items(&self.values, Outlook::default(), budget)?;
         let next = items.last().filter(|_| is_cut).map(|last| last.mod_revision).or(pause);
         let compact_revision = self.compact_revision();
         Ok(KeyHistory { items, stamps, next, compact_revision, oldest })

@@ -4,6 +4,7 @@ use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace};
 use crate::files::{Directory, File, FileEntry, FileKind};
 use crate::values::usage::Usage;
 use crate::values::value::{Handle, Reference, ValueId};
+use crate::values::window::Window;
 use raft_kv_protocol::binary;
 use raft_kv_protocol::bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,13 @@ const PAGE_BLOCKS: usize = 32;
 /// A reader frees a buffer that has grown beyond this many bytes.
 const KEPT_BYTES_MAX: usize = 256 << 10;
 
+/// An extent is read as a whole if at least this fraction of it is wanted.
+const DENSITY_DIVISOR: u64 = 8;
+
+/// The longest extent that is read as a whole, in bytes. The blocks of a longer one are large enough
+/// for a read of their own.
+const EXTENT_BYTES_MAX: u64 = 1 << 20;
+
 /// A value cannot be read, because its file does not have what was written to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CorruptFile {
@@ -41,7 +49,7 @@ impl std::error::Error for CorruptFile {}
 
 /// Why a file was not written.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum WriteError {
+pub enum WriteError {
     /// The directory could not store it.
     NoSpace,
     /// One of its values could not be read from its old file.
@@ -65,6 +73,24 @@ pub(super) struct ValueFileEntry {
 /// Refers to blocks, each with the number of the first value below it. A file's table lists its
 /// pages in this way, and a page some blocks of values.
 type Listing = Vec<(ValueId, Block)>;
+
+/// A page together with the blocks that it lists, which lie right before it.
+struct Extent {
+    /// The numbers of the values that belong in it. Those of a file's last extent have no end.
+    ids: Range<ValueId>,
+    /// Where it is in the file.
+    bytes: Range<u64>,
+    page: Block,
+}
+
+/// The part of all current values that a list is going to read with its later pages.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Outlook {
+    /// The length of the values that it will read.
+    pub(crate) wanted_bytes: u64,
+    /// The length of all current values.
+    pub(crate) current_bytes: u64,
+}
 
 /// An open value file.
 #[derive(Clone, PartialEq, Eq)]
@@ -134,6 +160,23 @@ impl ValueFile {
     pub(super) fn stored_bytes(&self, value_bytes: u64) -> u64 {
         let product = u128::from(value_bytes) * u128::from(self.file.entry.length);
         (product / u128::from(self.usage.total_bytes.max(1))).try_into().unwrap_or(u64::MAX)
+    }
+
+    /// The extent in which value `id` belongs.
+    fn extent_of(&self, id: ValueId) -> Option<Extent> {
+        let count = self.pages.partition_point(|(first, _)| *first <= id);
+        let (&(first, page), earlier) = self.pages[..count].split_last()?;
+        let end = self.pages.get(count).map_or(ValueId::MAX, |(next, _)| *next);
+        let start = earlier.last().map_or(0, |(_, page)| page.end());
+        Some(Extent { ids: first..end, bytes: start..page.end(), page })
+    }
+
+    /// Whether the later pages of a list want enough of this file to read its extents as a whole,
+    /// assuming that their values are spread evenly over all current ones.
+    fn is_dense_in(&self, Outlook { wanted_bytes, current_bytes }: Outlook) -> bool {
+        let wanted = u128::from(wanted_bytes) * u128::from(self.usage.current_bytes);
+        let all = u128::from(current_bytes) * u128::from(self.usage.total_bytes);
+        wanted > all / u128::from(DENSITY_DIVISOR)
     }
 
     pub(super) fn corruption(&self) -> CorruptFile {
@@ -228,6 +271,9 @@ pub struct ValueReader {
     /// The latest first. A watch alternates between new values and previous ones.
     blocks: [Kept; 2],
     compressed: Vec<u8>,
+    window: Window,
+    /// The values of the extent for which it has last decided whether to read ahead.
+    pub(super) planned: Range<ValueId>,
     /// How many values were read.
     pub values: u64,
     /// The total length of the blocks that were read for them.
@@ -253,10 +299,11 @@ impl Kept {
         &mut self,
         file: &ValueFile,
         (ids, block): (Range<ValueId>, Block),
+        window: &Window,
         compressed: &mut Vec<u8>,
     ) -> Result<(), Corrupt> {
         self.ids = Range::default();
-        block.read(&*file.file.content, &mut self.content, compressed)?;
+        block.read(&window.over(&file.file), &mut self.content, compressed)?;
         self.file = file.number();
         self.ids = ids;
         Ok(())
@@ -266,7 +313,35 @@ impl Kept {
 impl ValueReader {
     /// This reader with its counts at 0.
     pub(crate) fn renewed(self) -> Self {
-        Self { values: 0, block_bytes: 0, ..self }
+        Self { values: 0, block_bytes: 0, planned: Range::default(), ..self }
+    }
+
+    /// Prepares to read the `upcoming` values, whose numbers ascend. The first is value `id` of
+    /// `file`, and those from `end` on are in other files.
+    ///
+    /// If they are much of the extent of that value, it is read at once. If only the later pages of
+    /// a list make up for that, the system is asked to cache it, which takes none of our memory.
+    pub(super) fn read_ahead(
+        &mut self,
+        file: &ValueFile,
+        Range { start: id, end }: Range<ValueId>,
+        upcoming: impl Iterator<Item = Handle>,
+        outlook: Outlook,
+    ) {
+        let Some(Extent { ids, bytes, .. }) = file.extent_of(id) else { return };
+        self.planned = ids.start..ids.end.min(end);
+        let length = bytes.end.saturating_sub(bytes.start);
+        if !(1..=EXTENT_BYTES_MAX).contains(&length) {
+            return;
+        }
+        let within = upcoming.take_while(|handle| self.planned.contains(&handle.id));
+        let (count, wanted_bytes) =
+            within.fold((0, 0), |(count, sum), handle| (count + 1, sum + u64::from(handle.length)));
+        if count > 1 && file.stored_bytes(wanted_bytes) >= length / DENSITY_DIVISOR {
+            self.window.fill(&file.file, bytes);
+        } else if file.is_dense_in(outlook) {
+            file.file.content.prefetch(bytes);
+        }
     }
 
     pub(super) fn read(&mut self, file: &ValueFile, handle: Handle) -> Result<Bytes, Corrupt> {
@@ -275,7 +350,7 @@ impl ValueReader {
         }
         if !self.blocks[0].has(file, handle.id) {
             let block = self.find_block(file, handle.id)?;
-            self.blocks[0].load(file, block, &mut self.compressed)?;
+            self.blocks[0].load(file, block, &self.window, &mut self.compressed)?;
             self.block_bytes += self.blocks[0].content.len();
         }
         let bytes = find_value(&self.blocks[0].content, handle.id);
@@ -294,10 +369,8 @@ impl ValueReader {
         id: ValueId,
     ) -> Result<(Range<ValueId>, Block), Corrupt> {
         if !self.page.has(file, id) {
-            let count = file.pages.partition_point(|(first, _)| *first <= id);
-            let (first, page) = *file.pages[..count].last().ok_or(Corrupt)?;
-            let end = file.pages.get(count).map_or(ValueId::MAX, |(next, _)| *next);
-            self.page.load(file, (first..end, page), &mut self.compressed)?;
+            let Extent { ids, page, .. } = file.extent_of(id).ok_or(Corrupt)?;
+            self.page.load(file, (ids, page), &self.window, &mut self.compressed)?;
         }
         let (count, mut rest): (usize, _) = binary::take(&self.page.content).ok_or(Corrupt)?;
         let mut found = None;

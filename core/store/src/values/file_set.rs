@@ -1,7 +1,7 @@
 //! The files that hold a store's values at one moment, and the manifest that records them.
 
 use crate::files::{Directory, File, SharedFile};
-use crate::values::file::{CorruptFile, ValueFile, ValueFileEntry, ValueReader};
+use crate::values::file::{CorruptFile, Outlook, ValueFile, ValueFileEntry, ValueReader};
 use crate::values::value::{Handle, Reference, ValueId};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::{Index, Revision};
@@ -167,6 +167,19 @@ impl FileSet {
 
     fn file_of(&self, handle: Handle) -> Option<&ValueFile> {
         self.index_of(handle).map(|index| &self.files[index])
+    }
+
+    /// Prepares `reader` for the `upcoming` values, which begin with `first`. Blocks.
+    pub(super) fn read_ahead(
+        &self,
+        first: Handle,
+        upcoming: impl Iterator<Item = Handle>,
+        outlook: Outlook,
+        reader: &mut ValueReader,
+    ) {
+        let Some(index) = self.index_of(first) else { return };
+        let end = self.files.get(index + 1).map_or(self.until, |next| next.first);
+        reader.read_ahead(&self.files[index], first.id..end, upcoming, outlook);
     }
 
     /// Reads a value from its file, and verifies it. Blocks.

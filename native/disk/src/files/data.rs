@@ -27,6 +27,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Write as _};
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -80,6 +81,9 @@ impl State {
 #[derive(Debug, Default)]
 struct OpenFiles {
     descriptors: Mutex<BTreeMap<u64, Arc<File>>>,
+    /// The files and offsets that were prefetched since all files were last closed. Each page of a
+    /// list asks for the same ones, and the system would search its cache for them every time.
+    prefetched: Mutex<BTreeSet<(u64, u64)>>,
     /// `None` if the node is stopped. A command that reads its files changes none of them, and
     /// reports an error itself.
     reads: Option<Arc<Reads>>,
@@ -131,6 +135,14 @@ impl StoredFile {
         let file = self.open.get(self.number, &self.path)?;
         file.read_exact_at(buffer, offset).inspect_err(|_| self.open.close(self.number))
     }
+
+    /// Runs `read` once, as a read in progress.
+    fn attempt(&self, read: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        match &self.open.reads {
+            Some(reads) => reads.attempt(&self.path, read),
+            None => read(),
+        }
+    }
 }
 
 impl ReadAt for StoredFile {
@@ -151,17 +163,26 @@ impl ReadAt for StoredFile {
     }
 
     fn read_uncached(&self, offset: u64, buffer: &mut [u8]) -> Result<(), ReadFault> {
-        let mut read = || {
+        let result = self.attempt(|| {
             uncache(&*self.open.get(self.number, &self.path)?, offset, buffer.len());
             self.read_once(offset, buffer)
-        };
-        let result = match &self.open.reads {
-            Some(reads) => reads.attempt(&self.path, read),
-            None => read(),
-        };
+        });
         result.map_err(
             |error| if is_missing(&error) { ReadFault::Corrupt } else { ReadFault::Device },
         )
+    }
+
+    fn try_read(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        self.attempt(|| self.read_once(offset, buffer)).is_ok()
+    }
+
+    fn prefetch(&self, bytes: Range<u64>) {
+        if lock(&self.open.prefetched).insert((self.number, bytes.start)) {
+            // The read that follows reports any error.
+            let _ = self.attempt(|| {
+                self.open.get(self.number, &self.path).map(|file| start_caching(&file, bytes))
+            });
+        }
     }
 }
 
@@ -172,6 +193,16 @@ pub(crate) fn uncache(file: &File, offset: u64, length: usize) {
     {
         use rustix::fs::{Advice, fadvise};
         let _ = fadvise(file, offset, std::num::NonZeroU64::new(length as u64), Advice::DontNeed);
+    }
+}
+
+/// Has the system read these `bytes` into its cache, without waiting. Does nothing outside Linux.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the call"))]
+fn start_caching(file: &File, Range { start, end }: Range<u64>) {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{Advice, fadvise};
+        let _ = fadvise(file, start, std::num::NonZeroU64::new(end - start), Advice::WillNeed);
     }
 }
 
@@ -256,6 +287,7 @@ impl DataFiles {
         if state.closed_at.elapsed() >= CLOSE_INTERVAL {
             state.closed_at = Instant::now();
             lock(&self.open.descriptors).clear();
+            lock(&self.open.prefetched).clear();
         }
         let unused = state.files.extract_if(.., |_, file| Arc::strong_count(file) == 1);
         unused.map(|(_, file)| file.path.clone()).collect()

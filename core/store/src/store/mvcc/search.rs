@@ -12,7 +12,7 @@ use crate::store::mvcc::Mvcc;
 use crate::store::mvcc::sort::sort_by_value;
 use crate::store::page::Page;
 use crate::store::version::{Change, Position, Subtree, Version};
-use crate::values::Values;
+use crate::values::{Outlook, Values};
 use raft_kv_protocol::api::{KeyRange, Range, RangeResult, RevisionBounds, SortBy};
 use raft_kv_protocol::error::Error;
 use std::cmp::Ordering;
@@ -258,8 +258,21 @@ impl Mvcc {
         } else if (more && is_key_order) || bounds != RevisionBounds::default() {
             count = self.count(&range.keys, at, budget)?;
         }
-        let items = page.into_items(values, budget)?;
+        let outlook = if more { self.outlook(range, &page) } else { Outlook::default() };
+        let items = page.into_items(values, outlook, budget)?;
         Ok(RangeResult { revision, items, count, more })
+    }
+
+    /// What a client will read if it lists the rest of `range`, which `page` has begun. It can
+    /// continue only in key order, and nothing tells how many keys a filter would leave.
+    fn outlook(&self, range: &Range, page: &Page) -> Outlook {
+        let is_filtered = [range.mod_revision, range.create_revision] != [Default::default(); 2];
+        let item_bytes = page.cold_bytes_per_item();
+        if item_bytes == 0 || is_filtered || range.sort_by != SortBy::Key {
+            return Outlook::default();
+        }
+        let wanted_bytes = item_bytes * self.subtree_of(&range.keys).live as u64;
+        Outlook { wanted_bytes, current_bytes: self.live_large_length() }
     }
 
     /// Finds the changes to `keys` from `from` on, without reading those to other keys. `from` must
