@@ -153,6 +153,12 @@ impl File {
     pub(crate) fn table<Table: DeserializeOwned>(&self) -> Result<Table, Corrupt> {
         self.entry.table.decode(&*self.content)
     }
+
+    /// Reads the table without decoding it. Blocks.
+    pub(crate) fn encoded_table(&self) -> Result<Vec<u8>, Corrupt> {
+        let mut content = Vec::new();
+        self.entry.table.read(&*self.content, &mut content, &mut Vec::new()).map(|()| content)
+    }
 }
 
 impl PartialEq for File {

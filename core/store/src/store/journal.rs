@@ -28,6 +28,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `format` | A file and its records |
+//! | `key_index` | Finds the blocks of a file that have a key |
 //! | `tables` | The leases, sessions, claims and users, as differences between checkpoints |
 //! | `files` | The files of a store, and which of them are still needed |
 //! | `checkpoint` | Writes a checkpoint's files |
@@ -43,6 +44,7 @@ mod cursor;
 mod erase;
 mod files;
 mod format;
+mod key_index;
 mod load;
 mod manifest;
 mod page;

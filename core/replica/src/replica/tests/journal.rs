@@ -526,8 +526,10 @@ fn search_for_a_deleted_key_pauses_and_then_finds_all_its_versions() {
     fixture.store.values_mut().set_limits(ValueLimits { block_bytes: 1, ..LIMITS });
     fixture.set(0, 0);
     fixture.delete(0);
-    (0..20).for_each(|_| fixture.set(1, 1));
-    fixture.compact_into_journal();
+    for _ in 0..10 {
+        (0..2).for_each(|_| fixture.set(1, 1));
+        fixture.compact_into_journal();
+    }
     let limits = Limits { scanned_blocks_max: 5, ..Limits::default() };
     let mut before = None;
     let mut pages = Vec::new();
@@ -607,7 +609,8 @@ fn search_of_the_journal_costs_work_by_the_bytes_that_it_reads() {
     }
     fixture.compact_into_journal();
     let mut budget = WorkBudget::new(usize::MAX);
-    fixture.store.history(&key(0), None, &Limits::default(), &mut budget).unwrap();
+    let query = ChangeQuery::new(KeyRange::Prefix(key(0)), None);
+    fixture.store.changes(&query, &Limits::default(), &mut budget).unwrap();
     // A record has the new value, the old one, and a few numbers.
     assert!((500 * 200..500 * 300).contains(&(budget.spent() * BYTES_PER_UNIT)));
 }
@@ -631,4 +634,25 @@ fn only_a_sole_member_reads_its_checkpoint_back_and_only_the_new_files() {
     };
     assert_eq!((read_back(new[0], 1), read_back(new[0], 3)), (Err(new[0]), Ok(())));
     assert_eq!(read_back(1, 1), Ok(()));
+}
+
+#[test]
+fn history_of_a_key_reads_only_its_own_blocks_and_the_index_of_each_file() {
+    let mut fixture = Fixture::with_undo(0);
+    for file in 0..5 {
+        (1..400).for_each(|number| fixture.set(number, file));
+        match file {
+            1 | 4 => fixture.set(0, file),
+            2 => fixture.delete(0),
+            _ => {}
+        }
+        (400..800).for_each(|number| fixture.set(number, file));
+        fixture.compact_into_journal();
+    }
+    fixture.restart();
+    // A table and a bucket for each file, and a block for each change. A scan would take 400.
+    let limits = Limits { scanned_blocks_max: 2 * 5 + 3 + 1, ..Limits::default() };
+    let history = fixture.versions(None, &limits).unwrap();
+    let values = Vec::from_iter(history.items.into_iter().map(|item| item.value));
+    assert_eq!((values, history.next), (vec![Some(value(4)), None, Some(value(1))], None));
 }

@@ -19,7 +19,7 @@ use crate::blocks::{Corrupt, NoSpace};
 use crate::collections::cow_map::CowMap;
 use crate::files::{Directory, File, FileKind};
 use crate::store::Store;
-use crate::store::journal::format::{Mark, RecordWriter, RecordedChange, Table};
+use crate::store::journal::format::{Mark, RecordWriter, RecordedChange};
 use crate::store::journal::page::{Page, PageRequest};
 use crate::store::journal::span::{BackfilledFile, BackfilledSpan, Reach, SPAN_DIVISOR, Start};
 use crate::store::version::{Position, VersionData};
@@ -50,8 +50,9 @@ pub(super) struct Backfill {
 impl Eq for Backfill {}
 
 /// A record for a new file.
-struct Encoded {
+struct Encoded<'a> {
     mark: Mark,
+    key: &'a [u8],
     made_at: ClusterTime,
     /// Where it is in the buffer of all records.
     bytes: Range<usize>,
@@ -138,12 +139,12 @@ impl Backfill {
     }
 
     /// Encodes the records of `pages` for a file, newest first, into `buffer`.
-    fn encode(
+    fn encode<'a>(
         &mut self,
-        pages: &[Page],
+        pages: &'a [Page],
         inline_bytes_max: usize,
         buffer: &mut Vec<u8>,
-    ) -> Result<Vec<Encoded>, Corrupt> {
+    ) -> Result<Vec<Encoded<'a>>, Corrupt> {
         let mut encoded = Vec::new();
         let is_large = |version: &VersionData| {
             version.value_bytes() > inline_bytes_max && version.erased_at().is_none()
@@ -165,8 +166,8 @@ impl Backfill {
                 }
                 let start = buffer.len();
                 RecordedChange { new, time, replaced, successor }.append_to(buffer, record);
-                let mark = record.mark;
-                encoded.push(Encoded { mark, made_at: time, bytes: start..buffer.len() });
+                let (mark, key) = (record.mark, record.key);
+                encoded.push(Encoded { mark, key, made_at: time, bytes: start..buffer.len() });
             }
         }
         Ok(encoded)
@@ -242,14 +243,15 @@ impl Store {
         let mut rest = &records[..];
         while let Some(first) = rest.first() {
             // A file expires as a whole, so it must not span much time.
-            let is_near = |it: &&Encoded| it.made_at.0.saturating_sub(first.made_at.0) <= span_us;
+            let is_near =
+                |it: &&Encoded<'_>| it.made_at.0.saturating_sub(first.made_at.0) <= span_us;
             let (own, later) = rest.split_at(rest.iter().take_while(is_near).count());
             let (file, _) = File::create(FileKind::Journal, directory, |writer| {
                 let mut list = RecordWriter::new(limits.block_bytes);
-                for Encoded { mark, bytes, .. } in own {
-                    list.push_encoded(*mark, &buffer[bytes.clone()], writer)?;
+                for Encoded { mark, key, bytes, .. } in own {
+                    list.push_encoded(*mark, key, &buffer[bytes.clone()], writer)?;
                 }
-                Ok::<_, NoSpace>(Table { records: list.finish(writer)?, ..Table::default() })
+                list.finish(writer)
             })?;
             let &Encoded { mark: last, made_at, .. } = &own[own.len() - 1];
             let end = later.first().map_or(pages[0].end, |next| next.mark.position);

@@ -279,11 +279,8 @@ impl Store {
                 row_list.push(&row, writer)?;
                 replayed_bytes += row.bytes();
             }
-            Ok(Table {
-                records: records.finish(writer)?,
-                rows: row_list.finish(writer)?,
-                deaths: deaths.finish(writer)?,
-            })
+            let table = records.finish(writer)?;
+            Ok(Table { rows: row_list.finish(writer)?, deaths: deaths.finish(writer)?, ..table })
         })?;
         let span =
             table.records.last().map(|block| Span { after, last: block.last, replaced_bytes });
@@ -296,14 +293,14 @@ impl Store {
     fn write_base(&self, tables: &Tables, directory: &mut dyn Directory) -> Result<File, NoSpace> {
         let block_bytes = self.values.limits().block_bytes;
         let created = File::create(FileKind::Journal, directory, |writer| {
-            let mut records = RecordWriter::new(block_bytes);
+            let mut records = RecordWriter::without_index(block_bytes);
             for (version, time) in self.mvcc.compacted_state() {
                 records.push(version, time, None, writer)?;
             }
             let mut rows = ListWriter::new(block_bytes);
             tables.rows_since(&Tables::default()).try_for_each(|row| rows.push(&row, writer))?;
-            let records = records.finish(writer)?;
-            Ok(Table { records, rows: rows.finish(writer)?, deaths: Vec::new() })
+            let table = records.finish(writer)?;
+            Ok(Table { rows: rows.finish(writer)?, ..table })
         });
         created.map(|(file, _)| file)
     }

@@ -7,6 +7,7 @@ use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
 use crate::store::erasure::Erasures;
 use crate::store::journal::format::{ChangeFile, Mark, Record, RecordBlock, RecordedChange, Table};
+use crate::store::journal::key_index;
 use crate::store::journal::span::BackfilledFile;
 use crate::store::version::Position;
 
@@ -19,6 +20,14 @@ pub(super) struct Source<'a> {
     last: Mark,
 }
 
+/// The result of [`Cursor::seek_key_before`].
+pub(super) enum Sought {
+    /// A block that may have the key is loaded.
+    Block,
+    /// The open file has no such change.
+    NotInFile,
+}
+
 /// A place in the undo history. It holds the table of one file, and one block.
 pub(super) struct Cursor<'a> {
     backfilled: &'a [BackfilledFile],
@@ -29,8 +38,10 @@ pub(super) struct Cursor<'a> {
     own_start: Position,
     /// How many tables and blocks were read.
     pub(super) reads: usize,
-    /// The index of the open file, and its blocks.
-    file: Option<(usize, Vec<RecordBlock>)>,
+    /// The index of the open file, and its table.
+    file: Option<(usize, Table)>,
+    /// The blocks of that file which may have the key that is sought, once they are known.
+    candidates: Option<Vec<usize>>,
     /// The index of the block of that file which is in `content`.
     block: Option<usize>,
     content: Vec<u8>,
@@ -48,6 +59,7 @@ impl<'a> Cursor<'a> {
             own_start: Position::after(oldest),
             reads: 0,
             file: None,
+            candidates: None,
             block: None,
             content: Vec::new(),
             compressed: Vec::new(),
@@ -76,10 +88,42 @@ impl<'a> Cursor<'a> {
         position: Position,
         budget: &mut WorkBudget,
     ) -> Result<bool, ReadError> {
+        let Some(block) = self.open_before(position, budget)? else { return Ok(false) };
+        self.load(block, budget).map(|()| true)
+    }
+
+    /// Like [`Cursor::seek_before`], but skips the blocks of the file that have no change to `key`,
+    /// as far as its index tells. All calls must be for the same key.
+    pub(super) fn seek_key_before(
+        &mut self,
+        key: &[u8],
+        position: Position,
+        budget: &mut WorkBudget,
+    ) -> Result<Option<Sought>, ReadError> {
+        let Some(last) = self.open_before(position, budget)? else { return Ok(None) };
+        if self.candidates.is_none() && !self.table().index.is_empty() {
+            let found = key_index::find(self.source().file, &self.table().index, key);
+            self.candidates = Some(found.map_err(|Corrupt| self.corruption())?);
+            self.reads += 1;
+            budget.spend(1)?;
+        }
+        let block = self.candidates.as_ref().map_or(Some(last), |candidates| {
+            candidates.iter().copied().filter(|block| *block <= last).max()
+        });
+        let Some(block) = block else { return Ok(Some(Sought::NotInFile)) };
+        self.load(block, budget).map(|()| Some(Sought::Block))
+    }
+
+    /// Opens the file with the last change before `position`, and returns the index of its block.
+    fn open_before(
+        &mut self,
+        position: Position,
+        budget: &mut WorkBudget,
+    ) -> Result<Option<usize>, ReadError> {
         let count = self.count_while(|source| source.start < position);
-        let Some(index) = count.checked_sub(1) else { return Ok(false) };
+        let Some(index) = count.checked_sub(1) else { return Ok(None) };
         let count = self.open(index, budget)?.partition_point(|block| block.first < position);
-        self.load(count.checked_sub(1).ok_or_else(|| self.corruption())?, budget).map(|()| true)
+        count.checked_sub(1).ok_or_else(|| self.corruption()).map(Some)
     }
 
     /// The records of the loaded block.
@@ -131,14 +175,13 @@ impl<'a> Cursor<'a> {
                 return Err(ReadError::OverBudget);
             }
             let file = self.source_at(index).file;
-            let table: Table =
-                file.table().map_err(|Corrupt| ReadError::CorruptJournal(file.entry.number))?;
+            let table = Table::with_index(file)
+                .map_err(|Corrupt| ReadError::CorruptJournal(file.entry.number))?;
             self.reads += 1;
             budget.spend(1 + size_of_val(&table.records[..]) / BYTES_PER_UNIT)?;
-            self.file = Some((index, table.records));
-            self.block = None;
+            (self.file, self.block, self.candidates) = (Some((index, table)), None, None);
         }
-        Ok(self.blocks())
+        Ok(&self.table().records)
     }
 
     /// Loads the block of the open file with this `index`.
@@ -146,7 +189,7 @@ impl<'a> Cursor<'a> {
         if self.block == Some(index) {
             return Ok(());
         }
-        let block = self.blocks().get(index).ok_or_else(|| self.corruption())?.block;
+        let block = self.table().records.get(index).ok_or_else(|| self.corruption())?.block;
         self.block = None;
         block
             .read(&*self.source().file.content, &mut self.content, &mut self.compressed)
@@ -156,7 +199,7 @@ impl<'a> Cursor<'a> {
         budget.spend(1 + self.content.len() / BYTES_PER_UNIT)
     }
 
-    fn blocks(&self) -> &[RecordBlock] {
+    fn table(&self) -> &Table {
         &self.file.as_ref().expect("a file is open").1
     }
 

@@ -97,9 +97,10 @@ impl Eraser<'_> {
         }
         let (rewritten, _) = File::create(FileKind::Journal, directory, |writer| {
             let mut records = RecordWriter::new(self.block_bytes);
-            self.for_each_record(file, &table, |record, erased| match erased {
-                Some(change) => records.push_encoded(record.mark, &change.encode(record), writer),
-                None => records.push_encoded(record.mark, record.bytes, writer),
+            self.for_each_record(file, &table, |record, erased| {
+                let erased = erased.map(|change| change.encode(record));
+                let bytes = erased.as_deref().unwrap_or(record.bytes);
+                records.push_encoded(record.mark, record.key, bytes, writer)
             })?;
             let mut deaths = ListWriter::new(self.block_bytes);
             let mut pushed = Ok(());
@@ -109,8 +110,8 @@ impl Eraser<'_> {
                 }
             })?;
             pushed?;
-            let (records, deaths) = (records.finish(writer)?, deaths.finish(writer)?);
-            Ok::<_, Obstacle>(Table { records, rows: Vec::new(), deaths })
+            let table = records.finish(writer)?;
+            Ok::<_, Obstacle>(Table { deaths: deaths.finish(writer)?, ..table })
         })?;
         *file = rewritten;
         Ok(())

@@ -2,11 +2,13 @@
 //!
 //! A file has three lists, each in as many blocks as it needs: the *records* of versions, the
 //! *rows* of the [tables](super::tables), and the *deaths* of large values. A search of the undo
-//! history reads only the first, and the rewrite of a value file only the last.
+//! history reads only the first, and the rewrite of a value file only the last. A file of changes
+//! also has an [index](super::key_index) of its records.
 
 use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace};
 use crate::collections::key::KeyRef;
 use crate::files::File;
+use crate::store::journal::key_index::IndexWriter;
 use crate::store::version::{Position, Version, VersionData};
 use raft_kv_protocol::api::{Author, Stamp};
 use raft_kv_protocol::binary;
@@ -63,6 +65,20 @@ pub(super) struct Table {
     pub(super) rows: Vec<Block>,
     /// Each death is a revision and a handle.
     pub(super) deaths: Vec<Block>,
+    /// The buckets of the [index](super::key_index), if the file has one. Release 0.4 writes none,
+    /// and ignores what follows the other fields. Only [`Table::with_index`] decodes them.
+    #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
+    pub(super) index: Vec<Block>,
+}
+
+impl Table {
+    /// Reads the whole table of `file`. Blocks.
+    pub(super) fn with_index(file: &File) -> Result<Self, Corrupt> {
+        let encoded = file.encoded_table()?;
+        let (table, rest): (Self, _) = binary::take(&encoded).ok_or(Corrupt)?;
+        let index = if rest.is_empty() { Vec::new() } else { binary::take(rest).ok_or(Corrupt)?.0 };
+        Ok(Self { index, ..table })
+    }
 }
 
 /// A block of records, with its first and its last one.
@@ -154,16 +170,24 @@ pub(super) struct RecordWriter {
     /// The record that is being encoded.
     record: Vec<u8>,
     blocks: Vec<RecordBlock>,
+    index: Option<IndexWriter>,
 }
 
 impl RecordWriter {
+    /// A writer for a file of changes.
     pub(super) fn new(block_bytes: usize) -> Self {
+        Self { index: Some(IndexWriter::default()), ..Self::without_index(block_bytes) }
+    }
+
+    /// A writer for a base, which nothing searches.
+    pub(super) fn without_index(block_bytes: usize) -> Self {
         Self {
             block_bytes,
             buffer: Vec::new(),
             marks: None,
             record: Vec::new(),
             blocks: Vec::new(),
+            index: None,
         }
     }
 
@@ -179,18 +203,20 @@ impl RecordWriter {
         let mut record = std::mem::take(&mut self.record);
         record.clear();
         let mark = encode_record(new, time, replaced, &mut record);
-        let result = self.push_encoded(mark, &record, writer);
+        let result = self.push_encoded(mark, &new.key, &record, writer);
         self.record = record;
         result
     }
 
-    /// Adds a `record` that is [encoded](encode_record) already.
+    /// Adds a `record` of `key` that is [encoded](encode_record) already.
     pub(super) fn push_encoded(
         &mut self,
         mark: Mark,
+        key: &[u8],
         record: &[u8],
         writer: &mut BlockWriter<'_>,
     ) -> Result<(), NoSpace> {
+        self.index.iter_mut().for_each(|index| index.add(key, self.blocks.len()));
         append_record(record, &mut self.buffer);
         self.marks.get_or_insert((mark.position, mark)).1 = mark;
         if self.buffer.len() >= self.block_bytes { self.end_block(writer) } else { Ok(()) }
@@ -204,11 +230,11 @@ impl RecordWriter {
         Ok(())
     }
 
-    pub(super) fn finish(
-        mut self,
-        writer: &mut BlockWriter<'_>,
-    ) -> Result<Vec<RecordBlock>, NoSpace> {
-        self.end_block(writer).map(|()| self.blocks)
+    /// Returns a table that has the records and their index, but no other list.
+    pub(super) fn finish(mut self, writer: &mut BlockWriter<'_>) -> Result<Table, NoSpace> {
+        self.end_block(writer)?;
+        let index = self.index.unwrap_or_default().finish(self.block_bytes, writer)?;
+        Ok(Table { records: self.blocks, index, ..Table::default() })
     }
 }
 
@@ -302,5 +328,29 @@ impl<'a> Record<'a> {
             binary::take(self.encoded).ok_or(Corrupt)?;
         let stamp = Stamp { time: self.mark.time, author: author.map(share) };
         Ok((VersionData { stamp, ..version }, time, rest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::{FileKind, MemoryDirectory};
+
+    /// Release 0.4 decodes three lists, and ignores the rest of the block.
+    #[test]
+    fn index_only_follows_the_table_of_release_0_4() {
+        let mark = Mark { position: Position::default(), time: UnixTime(0) };
+        let created = File::create(FileKind::Journal, &mut MemoryDirectory::new(), |writer| {
+            let mut records = RecordWriter::new(1);
+            [b"a", b"b"]
+                .iter()
+                .try_for_each(|key| records.push_encoded(mark, *key, &[], writer))?;
+            records.finish(writer)
+        });
+        let (file, table) = created.unwrap();
+        let old = binary::encode(&[], &(&table.records, &table.rows, &table.deaths));
+        assert_eq!(file.encoded_table().unwrap(), binary::encode(&old, &table.index));
+        assert_eq!(Table::with_index(&file).unwrap().index.len(), 2);
+        assert_eq!(file.table::<Table>().unwrap().records.len(), 2);
     }
 }

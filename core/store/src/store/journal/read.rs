@@ -1,11 +1,11 @@
 //! Reads compacted changes from the journal, for the [undo history](super::undo).
 //!
-//! A search for rare keys may have to scan a whole day. A read therefore *pauses* after a bounded
-//! number of blocks: its page ends early, and the client continues with the next one.
+//! A search for a range of keys may have to scan a whole day. A read therefore *pauses* after a
+//! bounded number of blocks: its page ends early, and the client continues with the next one.
 
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
-use crate::store::journal::cursor::Cursor;
+use crate::store::journal::cursor::{Cursor, Sought};
 use crate::store::journal::format::{Mark, RecordedChange};
 use crate::store::version::{Position, Version};
 use raft_kv_protocol::api::KeyRange;
@@ -107,8 +107,9 @@ impl<'a> Reader<'a> {
     /// returns `false`. Returns the `end` with which to continue, if the read has paused. It also
     /// pauses before a lost value, if the page [has an item](continues) already.
     ///
-    /// A change names the version that it has replaced, so only the times in which the key did not
-    /// exist are scanned. The search includes revision `end` for the sake of that link.
+    /// A change names the version that it has replaced, and the search includes revision `end` for
+    /// the sake of that link. For the times in which the key did not exist, it asks the
+    /// [index](super::key_index) of each file, and scans only a file that has none.
     pub(in crate::store) fn versions(
         &mut self,
         key: &[u8],
@@ -118,9 +119,15 @@ impl<'a> Reader<'a> {
     ) -> Result<Option<Revision>, ReadError> {
         let start = Position::after(self.oldest.0);
         let mut before = Position::after(end.min(self.boundary));
-        while before > start && self.cursor.seek_before(before, budget)? {
-            let records = self.cursor.records()?;
-            let first = records[0].mark.position.max(self.cursor.source().start);
+        while before > start
+            && let Some(sought) = self.cursor.seek_key_before(key, before, budget)?
+        {
+            let records = match sought {
+                Sought::Block => self.cursor.records()?,
+                Sought::NotInFile => Vec::new(),
+            };
+            let first = records.first().map(|record| record.mark.position).unwrap_or_default();
+            let first = first.max(self.cursor.source().start);
             let found = records.iter().copied().rfind(|record| {
                 (start.max(first)..before).contains(&record.mark.position) && record.key == key
             });
