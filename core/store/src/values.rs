@@ -289,9 +289,26 @@ impl Values {
         if self.dirty_bytes() > bytes_max {
             self.flush(directory)?;
             self.files.needs_flush = true;
-            self.cache.shrink(0, usize::MAX);
+            self.cache.clear();
         }
         Ok(())
+    }
+
+    /// Writes the `needed` values to new files in `directory`, within `limits`, and returns values
+    /// that have only those files. It reads the present ones from start to end. Blocks.
+    pub(crate) fn copy_to(
+        mut self,
+        needed: impl Iterator<Item = Reference>,
+        limits: ValueLimits,
+        directory: &mut dyn Directory,
+    ) -> Result<Self, WriteError> {
+        let mut needed = Vec::from_iter(needed);
+        needed.sort_unstable_by_key(|reference| reference.handle.id);
+        self.limits = limits;
+        let mut copy = Self { limits, next: self.next, ..Self::default() };
+        copy.files.append(self.write(&needed, Revision(0), directory)?, self.next);
+        copy.on_new_files();
+        Ok(copy)
     }
 
     /// What a checkpoint records about the files.

@@ -19,6 +19,9 @@ use tempfile::TempDir;
 /// files from several places.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1 << 63);
 
+/// Blocks are collected into writes of this many bytes.
+const WRITE_BYTES: usize = 256 << 10;
+
 /// A temporary file for [`Values::spill`](raft_kv_store::values::Values::spill). It has no name, so
 /// only this process can read it, and its space returns when the last clone of the store is
 /// dropped, even after a crash. It is encrypted with a key that only this process has, so the
@@ -92,11 +95,18 @@ impl Directory for Scratch {
         }
         let (file, end) = self.file.as_mut().ok_or(NoSpace)?;
         let start = *end;
-        write(&mut |block| {
-            self.failure = file.write_all_at(block, *end).err();
-            *end += block.len() as u64;
+        let mut flush = |buffer: &mut Vec<u8>| {
+            self.failure = file.write_all_at(buffer, *end).err();
+            *end += buffer.len() as u64;
+            buffer.clear();
             if self.failure.is_some() { Err(NoSpace) } else { Ok(()) }
+        };
+        let mut buffer = Vec::new();
+        write(&mut |block| {
+            buffer.extend_from_slice(block);
+            if buffer.len() >= WRITE_BYTES { flush(&mut buffer) } else { Ok(()) }
         })?;
+        flush(&mut buffer)?;
         let part = Part { file: file.clone(), start, length: *end - start };
         Ok((NEXT_NUMBER.fetch_add(1, Ordering::Relaxed), Arc::new(part)))
     }
@@ -135,10 +145,10 @@ impl SealedFile {
         Self { file, key: key.and_then(EncryptingKey::ctr).expect("the key has the right length") }
     }
 
-    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let mut sealed = bytes.to_vec();
-        self.apply_key_stream(&mut sealed, offset);
-        self.file.write_all_at(&sealed, offset)
+    /// Encrypts `bytes` in place, and writes them.
+    fn write_all_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        self.apply_key_stream(bytes, offset);
+        self.file.write_all_at(bytes, offset)
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
@@ -168,8 +178,8 @@ mod tests {
     fn any_part_can_be_read_back_and_the_disk_has_none_of_it() {
         let file = SealedFile::new(tempfile::tempfile().unwrap());
         let text = b"a secret that spans several blocks of the cipher, and ends within one";
-        file.write_all_at(&text[..21], 0).unwrap();
-        file.write_all_at(&text[21..], 21).unwrap();
+        file.write_all_at(&mut text[..21].to_vec(), 0).unwrap();
+        file.write_all_at(&mut text[21..].to_vec(), 21).unwrap();
         for (start, end) in [(0, text.len()), (3, 5), (15, 50), (32, 48)] {
             let mut found = vec![0; end - start];
             file.read_exact_at(&mut found, start as u64).unwrap();

@@ -26,8 +26,8 @@ pub(super) const SYNC_BYTES: usize = 1 << 20;
 /// The pause before a write is repeated that has failed on a full disk.
 pub(super) const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
-/// How the values of a snapshot are stored while it is received or imported. The node's memory plan
-/// has no share for them, so they are flushed in small files.
+/// How the values of a snapshot are stored while it is received. The node's memory plan has no
+/// share for them, so they are flushed in small files.
 pub(super) fn received_value_limits() -> ValueLimits {
     ValueLimits { dirty_bytes_max: 16 << 20, ..ValueLimits::default() }
 }

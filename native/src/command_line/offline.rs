@@ -241,6 +241,8 @@ fn inspect(path: &Path, check: HashCheck, progress: &Progress) -> Result<Report,
         if summary.source == Source::Etcd {
             summary.warnings.extend(Format::Etcd.warning(&backup));
         }
+        // The process is about to end, which frees the memory much faster.
+        std::mem::forget(backup);
         return Ok(describe(title, &summary, Some(verified)));
     }
     if is_archive(path) {

@@ -132,6 +132,8 @@ impl Restore {
         let restored = backup.restore(checksum, &members, base, bump, intent);
         let restored = restored.expect("the bump has been checked");
         let cluster = restored.id;
+        // The process is about to end, which frees the memory much faster.
+        std::mem::forget(restored.snapshot.store.clone());
         let moved = if self.target.replace {
             data_dir::replace(data_dir, restored, NodeId(*id), progress)?
         } else {

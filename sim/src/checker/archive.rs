@@ -9,12 +9,15 @@ use crate::sometimes::{Point, Sometimes};
 use raft_kv_consensus::{Entry, Payload};
 use raft_kv_log::archive::{Replay, decode_segment, encode_segment};
 use raft_kv_log::wal::Snapshot;
+use raft_kv_log::wal::snapshot::{Decoder, Encoder};
 use raft_kv_protocol::api::{self, Command, LogPage, Moment, Read, Segment};
+use raft_kv_protocol::config::ValueLimits;
 use raft_kv_protocol::id::{Incarnation, Index, NodeId, Revision};
 use raft_kv_protocol::request::Request;
 use raft_kv_protocol::time::UnixTime;
 use raft_kv_replica::Replica;
 use raft_kv_store::Store;
+use raft_kv_store::files::MemoryDirectory;
 use std::collections::BTreeMap;
 
 /// A backup, and the entries that nodes have served since.
@@ -145,7 +148,33 @@ fn check_new_cluster(store: &Store) -> Check {
             && new.auth().is_enabled() == store.auth().is_enabled()
             && new.alarms().next().is_none()
     });
-    ensure(is_right, Property::Restore, || {
-        format!("a restore of revision {} into a new cluster has the wrong state", store.revision())
+    ensure(
+        is_right && [0, BUMP].iter().all(|it| survives_its_files(store, *it)),
+        Property::Restore,
+        || {
+            format!(
+                "a restore of revision {} into a new cluster has the wrong state",
+                store.revision()
+            )
+        },
+    )
+}
+
+/// Whether the files that a restore writes have the state of the new cluster.
+fn survives_its_files(store: &Store, bump: u64) -> bool {
+    let limits = ValueLimits { block_bytes: 512, file_bytes: 4 << 10, ..ValueLimits::default() };
+    let load = |store: Store| {
+        let mut files = MemoryDirectory::new();
+        let store = store.write_first_files(limits, &mut files).ok()?;
+        let snapshot = Snapshot { store, ..Snapshot::default() };
+        let (encoded, _) = Encoder::local(snapshot, usize::MAX).chunk(0).ok()??;
+        let mut decoder = Decoder::for_node(limits);
+        decoder.push(&encoded).ok()?;
+        decoder.finish_in(&files, &|| true).ok().map(|snapshot| snapshot.store)
+    };
+    store.clone().restored(bump, Incarnation(1)).is_some_and(|new| {
+        load(new.clone()).is_some_and(|loaded| {
+            loaded == new && loaded.verify_values().is_ok() && loaded.audit_value_files().is_ok()
+        })
     })
 }

@@ -1,15 +1,18 @@
 //! Prepares a store for a new cluster: from a backup, or from the history of another database.
 //! Also lists the content of a store for another database.
 
+use crate::files::Directory;
 use crate::store::auth::Auth;
+use crate::store::erasure::Erasures;
 use crate::store::journal::Journal;
 use crate::store::jump::REVISION_MAX;
 use crate::store::version::{Position, Version, VersionData};
 use crate::store::{Purge, Store};
-use crate::values::{CorruptFile, ValueReader};
+use crate::values::{CorruptFile, ValueReader, WriteError};
 use raft_kv_protocol::announcement::LastWrite;
 use raft_kv_protocol::api::{AuthChange, Backups, Bump, Item, Lineage, Stamp, TTL_MAX, TTL_MIN};
 use raft_kv_protocol::bytes::Bytes;
+use raft_kv_protocol::config::ValueLimits;
 use raft_kv_protocol::id::{Incarnation, LeaseId, Revision};
 use raft_kv_protocol::raft::Configuration;
 use raft_kv_protocol::time::ClusterTime;
@@ -71,6 +74,29 @@ impl Store {
                 Some(store)
             }
         }
+    }
+
+    /// Writes the files of a first checkpoint to the empty `directory`, within `limits`. The result
+    /// uses only those, and a local snapshot of it lists them. Blocks.
+    ///
+    /// The values are copied in the order in which they were stored, so that each old file is read
+    /// once, whatever the order of the keys. Nothing that has been compacted is copied.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be written, or a value cannot be read.
+    pub fn write_first_files(
+        mut self,
+        limits: ValueLimits,
+        directory: &mut dyn Directory,
+    ) -> Result<Self, WriteError> {
+        (self.journal, self.erasures) = (Journal::default(), Erasures::default());
+        // This makes the compacted changes garbage. To free them would take time, and gain nothing.
+        self.collect_garbage(Revision(u64::MAX), 0);
+        let values = std::mem::take(&mut self.values);
+        self.values = values.copy_to(self.mvcc.references(), limits, directory)?;
+        self.write_files(directory, u64::MAX)?;
+        Ok(self)
     }
 
     /// Turns authentication off without a command, and keeps the users and roles.

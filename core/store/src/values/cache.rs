@@ -76,6 +76,12 @@ impl Cache {
         }
     }
 
+    /// Evicts all values at once. None may be dirty.
+    pub(super) fn clear(&mut self) {
+        assert_eq!(self.dirty_bytes, 0, "only the cache has a dirty value");
+        (self.values, self.bytes) = (SparseArray::default(), 0);
+    }
+
     /// Records that the values below number `until` are in files.
     pub(super) fn mark_clean_until(&mut self, until: ValueId) {
         if until > self.first_dirty {

@@ -9,7 +9,6 @@ use crate::files::datadir::DataDir;
 use crate::files::durable::{create_private, fill_with_zeros, io_error};
 use crate::files::layout::{self, SNAP, WAL};
 use crate::files::name::own_files;
-use crate::files::received_value_limits;
 use crate::identity::{Identity, Origin, random};
 use crate::markers::Marker;
 use crate::startup::restored::is_unfinished;
@@ -19,10 +18,12 @@ use crate::system::old_copies;
 use raft_kv_backup::{NewCluster, Progress};
 use raft_kv_consensus::HardState;
 use raft_kv_log::space::free_bytes_needed;
-use raft_kv_log::wal::snapshot::{Encoder, Receiver};
+use raft_kv_log::wal::snapshot::Encoder;
 use raft_kv_log::wal::{DiskWrite, Op, Replayed, SEGMENT_BYTES, Snapshot, Wal};
+use raft_kv_protocol::config::ValueLimits;
 use raft_kv_protocol::id::{Incarnation, NodeId};
 use raft_kv_replica::storage::Volume;
+use raft_kv_store::values::WriteError;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -218,31 +219,38 @@ pub(crate) fn write_log(dir: &DataDir, identity: &Identity, write: &DiskWrite) -
     Ok(())
 }
 
-/// Stores `snapshot` as a node stores one from its leader, so that the disk never has to hold the
-/// values before compression.
+/// Stores `snapshot` as a checkpoint, so that the first start has nothing to convert.
 fn write_snapshot(
     file: &mut File,
     data_files: &DataFiles,
-    snapshot: Snapshot,
+    Snapshot { meta, store }: Snapshot,
     progress: &Progress,
 ) -> io::Result<()> {
-    // The size in memory exceeds the encoded size, so the progress shown is a lower bound.
-    let total = snapshot.store.footprint().data_bytes() as u64;
-    let mut encoder = Encoder::new(snapshot, CHUNK_BYTES);
-    let mut receiver = Receiver::new(received_value_limits());
-    let mut directory = data_files.directory(|_| true);
+    // The size in memory exceeds that of the files, so the progress shown is a lower bound.
+    let total = store.footprint().data_bytes() as u64;
+    let mut written = 0;
+    let mut directory = data_files.directory(|bytes| {
+        written += bytes;
+        if written / CHUNK_BYTES > (written - bytes) / CHUNK_BYTES {
+            progress.bytes("Writing", written as u64, total);
+        }
+        true
+    });
+    let store = match store.write_first_files(ValueLimits::default(), &mut directory) {
+        Ok(store) => store,
+        Err(WriteError::NoSpace) => return Err(directory.take_failure()),
+        Err(WriteError::Corrupt(corruption)) => return Err(io::Error::other(corruption)),
+    };
+    let mut encoder = Encoder::local(Snapshot { meta, store }, CHUNK_BYTES);
     let mut offset = 0;
     loop {
         let Some((chunk, is_last)) = encoder.chunk(offset).map_err(io::Error::other)? else {
             continue;
         };
-        file.write_all(&receiver.push(&chunk))?;
-        receiver.spill(&mut directory).map_err(|_| directory.take_failure())?;
+        file.write_all(&chunk)?;
         offset += chunk.len() as u64;
-        progress.bytes("Writing", offset, total);
         if is_last {
-            let (end, _) = receiver.finish(&mut directory).map_err(|_| directory.take_failure())?;
-            return file.write_all(&end);
+            return Ok(());
         }
     }
 }

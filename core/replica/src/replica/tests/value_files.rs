@@ -573,3 +573,34 @@ fn copies_for_a_repaired_file_are_many_once_they_would_fill_a_file() {
         assert_eq!(fixture.store.values().has_many_copies(), has_many);
     }
 }
+
+#[test]
+fn first_files_of_a_restore_have_its_state_and_no_compacted_value() {
+    let mut source = Fixture::cold(30);
+    (0..30).rev().step_by(2).for_each(|number| source.set(number, number + 100));
+    source.write(Write::Compact { revision: Revision(source.store.revision().0 - 5) });
+    // The history has the five values that its last changes have replaced.
+    for (bump, count) in [(0, 35), (1_000, 30)] {
+        let restored = source.store.clone().restored(bump, Default::default()).unwrap();
+        let mut target = Fixture::cold(0);
+        target.files.0.clear();
+        target.store = restored.clone().write_first_files(LIMITS, &mut target.files).unwrap();
+        target.restart();
+        assert!(target.store == restored && target.store.versions().eq(restored.versions()));
+        assert_eq!(target.store.values().files().value_bytes(), count * value(0).len() as u64);
+    }
+}
+
+#[test]
+fn list_that_reads_ahead_fails_only_for_a_value_that_it_needs() {
+    let mut fixture = Fixture::cold(10);
+    let file = fixture.numbers()[0];
+    fixture.flip(file, 0);
+    fixture.restart();
+    let list = |first| {
+        let range = Range::new(KeyRange::From(key(first)));
+        let list = WorkBudget::unlimited(|budget| fixture.store.read_range(&range, budget))?;
+        Ok(Vec::from_iter(list.items.into_iter().filter_map(|item| item.value)))
+    };
+    assert_eq!([list(0), list(2)], [Err(Error::CorruptValue), Ok((2..10).map(value).collect())]);
+}
