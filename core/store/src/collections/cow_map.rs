@@ -344,16 +344,17 @@ impl<K: Ord + Clone + 'static, V: Clone, S: Summary<V>> CowMap<K, V, S> {
     pub(crate) fn key_mut(&mut self, key: &K) -> Option<&mut K> {
         self.find_mut(key).map(|(keys, at, _)| &mut keys[at])
     }
+}
 
+/// Comparing clones.
+impl<K, V: PartialEq, S, A: KeyArray<K>> CowMap<K, V, S, A> {
     /// Iterates in order over the keys whose entries differ from those of an `older` clone, each
     /// with its present value. It skips the leaves that the two still share.
     pub(crate) fn changes_since<'a>(
         &'a self,
         older: &'a Self,
-    ) -> impl Iterator<Item = (&'a K, Option<&'a V>)>
-    where
-        V: PartialEq,
-    {
+    ) -> impl Iterator<Item = (A::Ref<'a>, Option<&'a V>)> {
+        const { assert!(size_of::<V>() > 0, "the address of a value identifies its leaf") };
         let mut new = self.iter();
         let mut old = older.iter();
         let mut heads = (new.next(), old.next());
@@ -363,18 +364,18 @@ impl<K: Ord + Clone + 'static, V: Clone, S: Summary<V>> CowMap<K, V, S> {
                     (None, None) => return None,
                     (Some(_), None) => Ordering::Less,
                     (None, Some(_)) => Ordering::Greater,
-                    (Some((key, _)), Some((old_key, _))) if std::ptr::eq(key, old_key) => {
+                    (Some((_, value)), Some((_, old_value))) if std::ptr::eq(value, old_value) => {
                         new.skip_leaf();
                         old.skip_leaf();
                         heads = (new.next(), old.next());
                         continue;
                     }
-                    (Some((key, _)), Some((old_key, _))) => key.cmp(old_key),
+                    (Some((key, _)), Some((old_key, _))) => (*key).cmp(&*old_key),
                 };
                 let present = order.is_le().then(|| std::mem::replace(&mut heads.0, new.next()));
                 let earlier = order.is_ge().then(|| std::mem::replace(&mut heads.1, old.next()));
                 match (present.flatten(), earlier.flatten()) {
-                    (present, earlier) if present == earlier => {}
+                    (Some((_, value)), Some((_, old_value))) if value == old_value => {}
                     (Some((key, value)), _) => return Some((key, Some(value))),
                     (None, earlier) => return earlier.map(|(key, _)| (key, None)),
                 }

@@ -7,12 +7,14 @@
 
 mod access;
 mod cutoffs;
+mod losses;
 pub mod migration;
 mod role;
 mod shortcuts;
 mod table;
 
 pub(crate) use cutoffs::Cutoffs;
+pub(crate) use losses::Loss;
 
 use crate::store::auth::role::{Role, canonical};
 use crate::store::auth::shortcuts::Shortcuts;
@@ -113,7 +115,7 @@ impl Auth {
 
     /// Applies a change whose caller has been checked. An error leaves the state unchanged.
     pub(super) fn apply(&mut self, change: &AuthChange) -> Result<(), AuthError> {
-        let (changes, shortcuts) = (self.changes.saturating_add(1), self.shortcuts_after(change));
+        let (changes, shortcuts) = (self.changes.saturating_add(1), Shortcuts::default());
         let mut next = Self { changes, shortcuts, ..self.clone() };
         match change {
             AuthChange::Enable { token_key } => return self.enable(token_key),

@@ -17,6 +17,7 @@ mod delivery;
 mod draft;
 mod index;
 mod outbox;
+mod permits;
 mod search;
 mod stream;
 
@@ -26,6 +27,7 @@ use crate::fair::{FairQueue, Flow, Slots};
 use crate::store::Store;
 use crate::store::version::Position;
 use crate::store::watch::index::RangeIndex;
+use crate::store::watch::permits::{Doubted, Permits};
 use crate::store::watch::stream::{Search, Stream, Watcher};
 use raft_kv_protocol::api::{Caller, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_kv_protocol::config::Limits;
@@ -56,8 +58,8 @@ pub struct Watchers {
     dirty: Vec<WatcherId>,
     /// The streams that wait for a progress report.
     awaiting_progress: BTreeSet<Ticket>,
-    /// The generation of users and roles against which all watches were last checked.
-    auth_generation: u64,
+    permits: Permits<WatcherId>,
+    permission_checks: u64,
     /// The streams whose next response waits for a job to read its values.
     awaiting_load: FairQueue<Ticket, Flow>,
     /// Such jobs by their numbers, and the latest number.
@@ -72,6 +74,11 @@ impl Watchers {
     #[expect(clippy::len_without_is_empty, reason = "only a status report asks")]
     pub fn len(&self) -> usize {
         self.count
+    }
+
+    /// A running total of the watches that were checked again after a change to users or roles.
+    pub fn permission_checks(&self) -> u64 {
+        self.permission_checks
     }
 
     /// Whether [`Watchers::dispatch`] has work to do.
@@ -106,6 +113,8 @@ impl Watchers {
         limits: &Limits,
         out: &mut Responses,
     ) {
+        // The next comparison must start from the state that permits a new watch.
+        self.end_denied(store, out);
         let mut respond = |watchers: &mut Self, event| {
             let stream = watchers.streams.entry(ticket).or_default();
             stream.flow = flow;
@@ -160,6 +169,7 @@ impl Watchers {
                 self.awaiting_load.remove(ticket);
                 for (id, watcher) in stream.watchers {
                     self.index.remove(&watcher.watch.keys, (ticket, id));
+                    self.permits.remove(&watcher.caller, &watcher.watch.keys, (ticket, id));
                 }
             }
         }
@@ -196,6 +206,7 @@ impl Watchers {
             self.cursor = store.mvcc.head();
         }
         self.count += 1;
+        self.permits.insert(&caller, &watch.keys, (ticket, id));
         let next = watch.from_revision.map_or(store.mvcc.head(), Position::start_of);
         let watcher = Watcher {
             watch,
@@ -226,6 +237,7 @@ impl Watchers {
         stream.starts.remove(&(watcher.known_revision(), id));
         stream.large.take_if(|_| stream.turn == id);
         self.index.remove(&watcher.watch.keys, (ticket, id));
+        self.permits.remove(&watcher.caller, &watcher.watch.keys, (ticket, id));
         self.count -= 1;
     }
 
@@ -267,21 +279,22 @@ impl Watchers {
 
     /// Ends the watches that a change to users or roles has left without permission.
     fn end_denied(&mut self, store: &Store, out: &mut Responses) {
-        let checked = std::mem::replace(&mut self.auth_generation, store.auth().generation());
-        if store.auth().permits_all_of(checked) {
-            return;
-        }
-        let mut denied = Vec::new();
-        for (ticket, stream) in &self.streams {
-            for (id, watcher) in &stream.watchers {
-                let permitted = store.auth().require_read(&watcher.caller, &watcher.watch.keys);
-                denied.extend(permitted.err().map(|reason| (*ticket, *id, Error::from(reason))));
+        let doubted = match self.permits.update(store.auth()) {
+            Doubted::Some(watches) => watches,
+            Doubted::All => {
+                let streams = self.streams.iter();
+                let all = streams.flat_map(|(on, it)| it.watchers.keys().map(|id| (*on, *id)));
+                all.collect()
             }
-        }
-        for (ticket, id, error) in denied {
-            self.remove((ticket, id));
-            let stream = self.streams.entry(ticket).or_default();
-            stream.send(ticket, store.revision(), WatchEvent::Ended { id, error }, out);
+        };
+        for (ticket, id) in doubted {
+            self.permission_checks += 1;
+            let Watcher { caller, watch, .. } = &self.streams[&ticket].watchers[&id];
+            if let Err(reason) = store.auth().require_read(caller, &watch.keys) {
+                self.remove((ticket, id));
+                let ended = WatchEvent::Ended { id, error: reason.into() };
+                self.streams.entry(ticket).or_default().send(ticket, store.revision(), ended, out);
+            }
         }
     }
 }

@@ -44,6 +44,15 @@ impl Intervals {
         let after = self.0.partition_point(|(start, _)| &start[..] <= key);
         self.0[..after].last().map(|(_, end)| end).filter(|end| end.is_above(key))
     }
+
+    /// Those of the intervals that do not lie within one of `other`.
+    pub(super) fn not_within(&self, other: &Self) -> impl Iterator<Item = KeyRange> {
+        let beyond = self.0.iter().filter(|(start, end)| other.end_from(start) < Some(end));
+        beyond.cloned().map(|(start, end)| match end {
+            End::Before(end) => KeyRange::Between { start, end },
+            End::Unbounded => KeyRange::From(start),
+        })
+    }
 }
 
 /// An immutable role. Its intervals are derived whenever one is built or decoded, so they cannot
@@ -84,12 +93,6 @@ impl Record for Role {
 impl Role {
     pub(super) fn permissions(&self) -> &[Permission] {
         &self.permissions
-    }
-
-    /// Whether one of its permissions is for exactly these keys.
-    pub(super) fn names(&self, keys: &KeyRange) -> bool {
-        let keys = canonical(keys);
-        self.permissions.iter().any(|granted| granted.keys == keys)
     }
 
     /// This role with `permission` added, in place of any other for the same range.

@@ -6,7 +6,7 @@
 
 use crate::store::auth::role::Role;
 use crate::store::auth::{Auth, User};
-use raft_kv_protocol::api::{AuthChange, Name};
+use raft_kv_protocol::api::Name;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -20,8 +20,6 @@ const UNITED_PERMISSIONS_MAX: usize = 16_384;
 #[derive(Clone, Default)]
 pub(super) struct Shortcuts {
     unions: Arc<Mutex<Unions>>,
-    /// A generation since which no change has taken a permission away, if one is known.
-    granting_since: Option<u64>,
 }
 
 #[derive(Default)]
@@ -32,28 +30,6 @@ struct Unions {
 }
 
 impl Auth {
-    /// The shortcuts for the state that `change` leads to.
-    pub(super) fn shortcuts_after(&self, change: &AuthChange) -> Shortcuts {
-        let only_grants = match change {
-            AuthChange::AddUser { .. }
-            | AuthChange::AddRole { .. }
-            | AuthChange::GrantRole { .. } => true,
-            // A permission replaces the role's earlier one for the same keys.
-            AuthChange::GrantPermission { role, permission } => {
-                self.roles.get(role).is_some_and(|role| !role.names(&permission.keys))
-            }
-            _ => false,
-        };
-        let since = self.shortcuts.granting_since.unwrap_or(self.generation());
-        Shortcuts { unions: Arc::default(), granting_since: only_grants.then_some(since) }
-    }
-
-    /// Whether everything that was permitted at the earlier `generation` certainly still is.
-    pub(crate) fn permits_all_of(&self, generation: u64) -> bool {
-        let since = self.shortcuts.granting_since.unwrap_or(self.generation());
-        (since..=self.generation()).contains(&generation)
-    }
-
     /// The roles of `user` that exist.
     pub(super) fn roles_of<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a Role> {
         user.roles.iter().filter_map(|name| self.roles.get(name))

@@ -30,6 +30,12 @@ struct Row<R> {
     size: usize,
 }
 
+impl<R: PartialEq> PartialEq for Row<R> {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self, other) || self.record == other.record
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 struct Size(usize);
 
@@ -77,6 +83,21 @@ impl<R> Table<R> {
     /// Removes a record, and returns whether it existed.
     pub(super) fn remove(&mut self, name: &str) -> bool {
         self.0.remove(name.as_bytes()).is_some()
+    }
+}
+
+impl<R: PartialEq> Table<R> {
+    /// The records of an `older` table that have changed or gone, each with its present content.
+    /// It skips what the two tables share.
+    pub(super) fn changes_since<'a>(
+        &'a self,
+        older: &'a Self,
+    ) -> impl Iterator<Item = (&'a Name, &'a R, Option<&'a R>)> {
+        let changes = (!self.0.is_clone_of(&older.0)).then(|| self.0.changes_since(&older.0));
+        changes.into_iter().flatten().filter_map(|(key, new)| {
+            let old = older.0.get(&key)?;
+            Some((&old.name, &old.record, new.map(|row| &row.record)))
+        })
     }
 }
 

@@ -5,12 +5,16 @@ use crate::store::watch::Watchers;
 use crate::store::{Store, WorkBudget};
 use raft_kv_protocol::api::{
     Access, Caller, Command, Condition, KeyRange, NAME_BYTES_MAX, Op, OpResult, Outcome, Put, Read,
-    Session, Watch, WatchEvent, WatchRequest, Write,
+    Session, Watch, WatchEvent, WatchRequest, WatchResponse, Write,
 };
+use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::Limits;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{ClientId, Index, LeaseId, Revision, Sequence, Ticket};
 use raft_kv_protocol::time::ClusterTime;
+use rand_core::{Rng as _, SeedableRng as _};
+use rand_pcg::Pcg32;
+use std::collections::BTreeMap;
 
 const DENIED: Error = Error::Auth { reason: AuthError::PermissionDenied };
 
@@ -90,23 +94,6 @@ fn union_of_many_roles_follows_each_change_and_spares_an_earlier_clone() {
     change(&mut store, AuthChange::RevokePermission { role: "2".into(), keys: between("c", "d") });
     assert!(!may_read(&store, between("a", "f")) && may_read(&before, between("a", "f")));
     assert_eq!(apply(&mut store, &user("ann"), None, set("a", Condition::Any)), Err(DENIED));
-}
-
-#[test]
-fn only_a_change_that_can_take_a_permission_away_calls_for_a_check_of_the_watches() {
-    let mut store = store_with(&[(Access::Read, between("a", "b"))]);
-    let grant = |access, keys| AuthChange::GrantPermission {
-        role: "0".into(),
-        permission: Permission { access, keys },
-    };
-    let checked = store.auth().generation();
-    assert!(!store.auth().permits_all_of(checked - 1));
-    change(&mut store, grant(Access::Write, between("c", "d")));
-    change(&mut store, AuthChange::AddRole { role: "other".into() });
-    assert!(store.auth().permits_all_of(checked));
-    change(&mut store, grant(Access::Write, KeyRange::Prefix("a".into())));
-    change(&mut store, AuthChange::AddRole { role: "another".into() });
-    assert!(!store.auth().permits_all_of(checked));
 }
 
 #[test]
@@ -202,6 +189,121 @@ fn watch_ends_before_the_first_change_after_a_revocation() {
     watchers.dispatch(&store, &limits, &mut crate::store::Unlimited, &mut out);
     let events: Vec<_> = out.into_iter().map(|(_, response)| response.event).collect();
     assert_eq!(events, [WatchEvent::Created { id: 1 }, WatchEvent::Ended { id: 1, error: DENIED }]);
+}
+
+/// Watches on one stream, each with its caller and its keys.
+#[derive(Default)]
+struct Watches {
+    watchers: Watchers,
+    open: BTreeMap<u64, (Caller, KeyRange)>,
+    last_id: u64,
+}
+
+impl Watches {
+    fn create(&mut self, store: &Store, caller: Caller, keys: KeyRange) {
+        self.last_id += 1;
+        let create = WatchRequest::Create { id: self.last_id, watch: Watch::new(keys.clone()) };
+        self.open.insert(self.last_id, (caller.clone(), keys));
+        let (client, mut out) = ((Ticket(0), Default::default(), caller), Vec::new());
+        self.watchers.on_request(client, create, store, Ok(()), &Limits::default(), &mut out);
+        self.take_ended(store, out);
+    }
+
+    /// Returns how many watches were checked. Exactly those that are permitted must remain.
+    fn dispatch(&mut self, store: &Store) -> u64 {
+        let (before, mut out) = (self.watchers.permission_checks(), Vec::new());
+        self.watchers.dispatch(store, &Limits::default(), &mut crate::store::Unlimited, &mut out);
+        self.take_ended(store, out);
+        for (caller, keys) in self.open.values() {
+            assert_eq!(store.auth().require_read(caller, keys), Ok(()), "{caller:?} {keys:?}");
+        }
+        assert_eq!(self.watchers.len(), self.open.len());
+        self.watchers.permission_checks() - before
+    }
+
+    fn take_ended(&mut self, store: &Store, responses: Vec<(Ticket, WatchResponse)>) {
+        for (_, response) in responses {
+            if let WatchEvent::Ended { id, .. } | WatchEvent::Rejected { id, .. } = response.event {
+                let (caller, keys) = self.open.remove(&id).unwrap();
+                assert!(store.auth().require_read(&caller, &keys).is_err());
+            }
+        }
+    }
+}
+
+#[test]
+fn a_revocation_checks_only_the_watches_of_its_users_on_its_keys() {
+    let keys = |number: usize| KeyRange::Prefix(format!("{number:03}/").into());
+    let mut store = store_with(&Vec::from_iter((0..100).map(|it| (Access::Read, keys(it)))));
+    let mut watches = Watches::default();
+    for number in 0..100 {
+        watches.create(&store, user("ann"), keys(number));
+        watches.create(&store, user(ROOT), keys(number));
+    }
+    let grant = |access| AuthChange::GrantPermission {
+        role: "4".into(),
+        permission: Permission { access, keys: keys(4) },
+    };
+    for (next, checks) in [
+        (AuthChange::AddRole { role: "other".into() }, 0),
+        (grant(Access::ReadWrite), 0),
+        (grant(Access::Write), 1),
+        (AuthChange::RevokePermission { role: "1".into(), keys: keys(1) }, 1),
+        (AuthChange::RevokeRole { user: "ann".into(), role: "2".into() }, 1),
+        (AuthChange::DeleteRole { role: "3".into() }, 1),
+        (AuthChange::DeleteUser { user: "ann".into() }, 96),
+    ] {
+        change(&mut store, next.clone());
+        assert_eq!(watches.dispatch(&store), checks, "{next:?}");
+    }
+    assert_eq!(watches.open.len(), 100);
+}
+
+#[test]
+fn no_sequence_of_changes_leaves_a_watch_without_permission() {
+    let mut rng = Pcg32::seed_from_u64(1);
+    let mut pick = move |count: usize| rng.next_u32() as usize % count;
+    let mut store = store_with(&[]);
+    let mut watches = Watches::default();
+    let (mut dispatches, mut checks) = (0, 0);
+    for _ in 0..50_000 {
+        let name = Name::from(["ann", "bob"][pick(2)]);
+        let role = Name::from(["x", "y", "x", "y", ROOT][pick(5)]);
+        let start = Bytes::from(["a", "b", "c"][pick(3)]);
+        let keys = match pick(4) {
+            0 => KeyRange::Key(start),
+            1 => KeyRange::Prefix(start),
+            2 => KeyRange::From(start),
+            _ => KeyRange::Between { start, end: "c1".into() },
+        };
+        let access = [Access::Read, Access::ReadWrite, Access::Write][pick(3)];
+        let next = match pick(40) {
+            0 => AuthChange::DeleteUser { user: name },
+            1 => AuthChange::DeleteRole { role },
+            2 => AuthChange::Disable,
+            3 => AuthChange::SetPassword { user: name, password_hash: None },
+            4..7 => AuthChange::Enable { token_key: Secret::new("hidden") },
+            7..10 => AuthChange::AddUser { user: name, password_hash: None },
+            10..13 => AuthChange::AddRole { role },
+            13..16 => AuthChange::GrantRole { user: name, role },
+            16..19 => AuthChange::RevokeRole { user: name, role },
+            19..23 => AuthChange::GrantPermission { role, permission: Permission { access, keys } },
+            23..27 => AuthChange::RevokePermission { role, keys },
+            27..35 => {
+                let revision = store.auth().user(&name).map(|user| user.password_revision);
+                let password_revision = revision.filter(|_| pick(2) == 0);
+                let caller = Caller::User { name, password_revision };
+                watches.create(&store, if pick(9) == 0 { Caller::Anonymous } else { caller }, keys);
+                continue;
+            }
+            _ => {
+                (dispatches, checks) = (dispatches + 1, checks + watches.dispatch(&store));
+                continue;
+            }
+        };
+        let _ = apply(&mut store, &Caller::Node, None, Write::Auth(next));
+    }
+    assert!(checks > dispatches / 10, "only {checks} checks in {dispatches} dispatches");
 }
 
 #[test]

@@ -120,9 +120,30 @@ impl<T: Copy + Ord> RangeIndex<T> {
         if let Some(values) = self.single_keys.get(cut(key).unwrap_or(key)) {
             found(values);
         }
-        search(&self.tree, key, &mut found);
+        search(&self.tree, key, &|start| start <= key, &mut found);
         for ((start, end), values) in &self.recent {
             if &start[..] <= key && end.is_above(key) {
+                found(values);
+            }
+        }
+        self.add_waste(waste);
+    }
+
+    /// Calls `visit` for each value whose range has any of `keys`, and perhaps for some others if
+    /// their bounds are long.
+    pub(super) fn for_each_overlapping(&mut self, keys: &KeyRange, mut visit: impl FnMut(T)) {
+        let keys = shorten(keys);
+        let (first, end) = (keys.start(), End::of(&keys));
+        let mut waste = self.recent.len();
+        let mut found = |values: &BTreeSet<T>| {
+            waste += usize::from(values.is_empty());
+            values.iter().for_each(|value| visit(*value));
+        };
+        let later = self.single_keys.range(Key::new(first)..);
+        later.take_while(|(key, _)| end.is_above(key.as_bytes())).for_each(|(_, it)| found(it));
+        search(&self.tree, first, &|start| end.is_above(start), &mut found);
+        for ((start, own_end), values) in &self.recent {
+            if end.is_above(start) && own_end.is_above(first) {
                 found(values);
             }
         }
@@ -153,16 +174,22 @@ fn compute_highest_ends<T>(tree: &mut [Node<T>]) -> Option<&End> {
     Some(&root.highest)
 }
 
-fn search<T>(tree: &[Node<T>], key: &[u8], found: &mut impl FnMut(&BTreeSet<T>)) {
+/// Finds the intervals that end above `key`, and whose start `is_reached`.
+fn search<T>(
+    tree: &[Node<T>],
+    key: &[u8],
+    is_reached: &impl Fn(&[u8]) -> bool,
+    found: &mut impl FnMut(&BTreeSet<T>),
+) {
     let middle = tree.len() / 2;
     let Some(root) = tree.get(middle).filter(|root| root.highest.is_above(key)) else { return };
     let (start, end) = &root.interval;
-    search(&tree[..middle], key, found);
-    if &start[..] <= key {
+    search(&tree[..middle], key, is_reached, found);
+    if is_reached(start) {
         if end.is_above(key) {
             found(&root.values);
         }
-        search(&tree[middle + 1..], key, found);
+        search(&tree[middle + 1..], key, is_reached, found);
     }
 }
 
@@ -228,6 +255,16 @@ mod tests {
             found.sort_unstable();
             let expected = ranges.iter().filter(|(_, keys)| keys.contains(&probe));
             assert_eq!(found, expected.map(|(value, _)| *value).collect::<Vec<_>>());
+
+            let probe = KeyRange::Between { start: probe, end: key() };
+            let mut found = BTreeSet::new();
+            index.for_each_overlapping(&probe, |value| _ = found.insert(value));
+            for (value, keys) in ranges.iter().filter(|(_, keys)| !keys.is_empty()) {
+                let first = keys.start().max(probe.start());
+                let overlaps = keys.contains(first) && probe.contains(first);
+                let is_exact = prefix.is_empty() && !probe.is_empty();
+                assert!(found.contains(value) == overlaps || (!overlaps && !is_exact), "{value}");
+            }
         }
     }
 }
