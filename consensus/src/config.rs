@@ -30,6 +30,10 @@ pub struct Config {
     /// The longest time that a peer takes to connect. A node that would bootstrap a cluster waits
     /// that much longer, so that an existing cluster can reach it first.
     pub bootstrap_delay: Option<Duration>,
+    /// Whether this node is the only initial member, and any peer that it may have had is sure to
+    /// [link](crate::Hint::PeerLinked) within the [`bootstrap_delay`](Self::bootstrap_delay). If
+    /// none does, it then bootstraps without waiting for an election timeout too. Off by default.
+    pub expects_no_peer: bool,
     /// Whether this node began with a state that an operator has restored. Its cluster is then no
     /// accident, and does not stop for what is left of an older one. Off by default.
     pub is_restored: bool,
@@ -69,6 +73,7 @@ impl Config {
             initial_members,
             seed,
             bootstrap_delay: None,
+            expects_no_peer: false,
             is_restored: false,
             is_unconfirmed: false,
             identical_snapshots: false,

@@ -233,9 +233,7 @@ impl Raft {
         raft.next_read_index = raft.rng.next_u64() >> 1;
         let deadline = raft.random_election_deadline();
         raft.role = Role::Follower(Follower::without_leader(now, deadline));
-        if let Some(delay) = raft.config.bootstrap_delay {
-            raft.delay_bootstrap(delay);
-        }
+        raft.schedule_bootstrap();
         if injected(Bug::ForgetsVote) {
             raft.hard_state.vote = None;
         }

@@ -69,6 +69,7 @@ impl Connections {
             ping_interval: timing.election_timeout_max / 2,
             silence_timeout: timing.election_timeout_max * 3,
             backoff_max: timing.election_timeout_min,
+            refused_backoff_max: timing.election_timeout_min,
             piece_bytes_min: random.pick(&[64, 128, 256]),
             ..Settings::new(timing)
         };

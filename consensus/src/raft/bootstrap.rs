@@ -11,19 +11,48 @@ use crate::event::{Event, StepDownReason};
 use crate::id::{EntryId, Incarnation, NodeId};
 use crate::message::Message;
 use crate::raft::{Raft, Role};
+use crate::time::Instant;
 use std::time::Duration;
 
 impl Raft {
-    /// Postpones the first campaign of a node that would bootstrap a cluster, so that an existing
-    /// cluster can reach it first. `redial_delay` is the longest time that a peer takes to connect.
-    /// A peer without a leader then sends nothing until its own election timeout.
-    pub(super) fn delay_bootstrap(&mut self, redial_delay: Duration) {
+    /// Sets the time of the first campaign of a node that would bootstrap a cluster.
+    pub(super) fn schedule_bootstrap(&mut self) {
+        let Some(redial_delay) = self.config.bootstrap_delay else { return };
+        let is_sole_member = self.configuration().members.keys().eq([&self.id()]);
+        let is_new = self.configuration().cluster_incarnation == Incarnation::UNKNOWN;
+        if self.is_uninitialized() && is_sole_member && self.config.expects_no_peer {
+            self.set_first_campaign(self.now + redial_delay);
+        } else if self.is_uninitialized() {
+            self.delay_bootstrap(self.deadline(), redial_delay);
+        } else if self.config.is_restored && is_new && is_sole_member {
+            // It would ignore whatever is left of an older cluster, so there is nobody to wait for.
+            self.set_first_campaign(self.now);
+        }
+    }
+
+    /// Has a node that expected no peer wait as long as any other, because one has linked.
+    pub(super) fn await_word_of_peer(&mut self) {
+        if std::mem::take(&mut self.config.expects_no_peer)
+            && let Some(redial_delay) = self.config.bootstrap_delay
+            && self.is_uninitialized()
+        {
+            let timeout = self.random_election_deadline();
+            self.delay_bootstrap(timeout, redial_delay);
+        }
+    }
+
+    /// Postpones the first campaign beyond the election `timeout`, so that an existing cluster can
+    /// reach this node first. `redial_delay` is the longest time that a peer takes to connect. A
+    /// peer without a leader then sends nothing until its own election timeout.
+    fn delay_bootstrap(&mut self, timeout: Instant, redial_delay: Duration) {
         let timing = &self.config.timing;
         let spread = timing.election_timeout_max.saturating_sub(timing.election_timeout_min);
-        if self.is_uninitialized()
-            && let Role::Follower(follower) = &mut self.role
-        {
-            follower.election_deadline = follower.election_deadline + redial_delay + spread;
+        self.set_first_campaign(timeout + redial_delay + spread);
+    }
+
+    fn set_first_campaign(&mut self, deadline: Instant) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.election_deadline = deadline;
         }
     }
 
@@ -60,5 +89,42 @@ impl Raft {
             && message.cluster_incarnation != self.configuration().cluster_incarnation;
         is_other_cluster
             && ![Incarnation::UNKNOWN, self.config.incarnation].contains(&message.recipient)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Config, Durable, Hint, Input, Member};
+
+    const REDIAL_DELAY: Duration = Duration::from_millis(100);
+
+    fn empty_member_of(size: u64, expects_no_peer: bool) -> Raft {
+        let members = (1..=size).map(|id| Member::new(NodeId(id), "host:1")).collect();
+        let config = Config::new(NodeId(1), Incarnation(1), members, 1);
+        let config = Config { bootstrap_delay: Some(REDIAL_DELAY), expects_no_peer, ..config };
+        Raft::restore(config, Durable::default(), Instant(0)).unwrap()
+    }
+
+    fn waits_for_an_election_timeout_too(raft: &Raft) -> bool {
+        raft.deadline() >= raft.now + REDIAL_DELAY + raft.config.timing.election_timeout_max
+    }
+
+    #[test]
+    fn sole_member_that_expects_no_peer_waits_only_for_a_dial() {
+        assert_eq!(empty_member_of(1, true).deadline(), Instant(0) + REDIAL_DELAY);
+        assert!(waits_for_an_election_timeout_too(&empty_member_of(1, false)));
+        assert!(waits_for_an_election_timeout_too(&empty_member_of(3, true)));
+    }
+
+    #[test]
+    fn first_link_brings_back_the_whole_wait_and_a_later_one_adds_nothing() {
+        let mut raft = empty_member_of(1, true);
+        let linked = || Input::Hint(Hint::PeerLinked(NodeId(2)));
+        raft.step(Instant(99_000), linked());
+        assert!(waits_for_an_election_timeout_too(&raft));
+        let deadline = raft.deadline();
+        raft.step(Instant(500_000), linked());
+        assert_eq!(raft.deadline(), deadline);
     }
 }

@@ -15,6 +15,7 @@ impl Raft {
         if let Some(progress) = self.follower(node) {
             progress.on_new_link();
         }
+        self.await_word_of_peer();
     }
 
     pub(super) fn peer_busy(&mut self, node: NodeId, incarnation: Incarnation) {

@@ -85,6 +85,8 @@ pub struct Settings {
     pub silence_timeout: Duration,
     /// The longest backoff between two dials, before a jitter of 50 %.
     pub backoff_max: Duration,
+    /// The same after a dial that was [refused](Failure::Refused).
+    pub refused_backoff_max: Duration,
     /// A forwarded write is dropped if it has waited this long for its turn. Otherwise an
     /// overloaded link would carry only writes that their clients have given up on.
     pub forward_wait_max: Duration,
@@ -102,6 +104,7 @@ impl Settings {
             ping_interval: Duration::from_millis(500),
             silence_timeout: Duration::from_secs(3).max(timing.election_timeout_max),
             backoff_max: Duration::from_millis(250),
+            refused_backoff_max: Duration::from_millis(250),
             forward_wait_max: timing.request_timeout / 2,
             piece_bytes_min: 4 << 10,
             message_bytes_max: MESSAGE_BYTES_MAX,
@@ -113,6 +116,15 @@ impl Settings {
     #[must_use]
     pub fn with_capacity(self, bytes: u64) -> Self {
         Self { message_bytes_max: write_bytes_max(Some(bytes)) + MESSAGE_OVERHEAD_BYTES, ..self }
+    }
+
+    /// Redials sooner if all peers are on this machine, where a refused dial costs next to nothing.
+    /// A sole member that [expects no peer](crate::startup::Flags::expects_no_peer) waits only for
+    /// [`Settings::redial_delay_max`], and this leaves most of that time for a busy machine.
+    #[must_use]
+    pub fn with_local_peers(self, are_local: bool) -> Self {
+        let divisor = if are_local { 5 } else { 1 };
+        Self { refused_backoff_max: self.backoff_max / divisor, ..self }
     }
 
     /// The time from a dial to the end of its handshake, which takes five round trips with TLS.

@@ -36,6 +36,8 @@ pub struct Flags {
     /// Whether other machines can reach the node, although its data directory is only a default
     /// that depends on the working directory.
     pub is_directory_assumed: bool,
+    /// Whether all its addresses are loopback addresses, so that any peer runs on this machine.
+    pub is_local: bool,
 }
 
 /// When an empty initial member may create a cluster.
@@ -207,6 +209,16 @@ impl Flags {
     /// Whether the node is one of the initial members.
     pub fn is_initial_member(&self) -> bool {
         (1..=self.initial_members.len() as u64).contains(&self.node.0)
+    }
+
+    /// Whether the node may conclude from a moment of silence that it has no peers.
+    ///
+    /// A sole initial member has nobody to ask. If it has lost its data after its cluster has
+    /// grown, only the dials of the other members can tell it so. On one machine, those have been
+    /// refused at once, and the next is due within a known time. Across a network, a dial may hang
+    /// on a lost packet or a name lookup, so the node waits for election timeouts too.
+    pub fn expects_no_peer(&self) -> bool {
+        self.is_local && self.is_initial_member() && self.initial_members.len() == 1
     }
 
     pub(crate) fn may_create(&self) -> bool {

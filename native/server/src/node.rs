@@ -506,6 +506,7 @@ fn restore(
         incarnation,
         initial_members: initial_members.collect(),
         bootstrap_delay: Some(link::Settings::new(&options.timing).redial_delay_max()),
+        expects_no_peer: bootstrap::flags(options).expects_no_peer(),
         is_restored: restored::is_restored(&options.data_dir),
         is_unconfirmed,
         no_duplicates: true,

@@ -45,7 +45,7 @@ impl Cluster {
             initial_members: members.map(|member| member.address.clone()).collect(),
             new_cluster: cluster_id(&self.members),
             bootstrap: if is_permitted { Bootstrap::Permitted } else { Bootstrap::Forbidden },
-            is_directory_assumed: false,
+            ..Flags::default()
         }
     }
 

@@ -194,6 +194,7 @@ impl Cluster {
             incarnation: node.incarnation(),
             initial_members,
             bootstrap_delay: self.options.native_fast_paths.then_some(bootstrap_delay),
+            expects_no_peer: false,
             is_restored: false,
             is_unconfirmed: node.disk.is_unconfirmed(),
             no_duplicates: self.options.network.no_duplicates,

@@ -60,6 +60,7 @@ impl<'a> Driver<'a> {
         let incarnation = Incarnation(1);
         let config = Config {
             bootstrap_delay: None,
+            expects_no_peer: false,
             is_restored: false,
             is_unconfirmed: false,
             id: NODE,

@@ -296,13 +296,16 @@ impl Peer {
             Some(link) if now - link.since > backoff_max => BACKOFF_AFTER_LOSS,
             _ => self.backoff.map_or(backoff_max / 4, |last| backoff_max.min(2 * last)),
         };
+        let is_refused = failure == Failure::Refused;
+        let backoff =
+            if is_refused { backoff.min(local.settings.refused_backoff_max) } else { backoff };
         // The jitter keeps two nodes from dialing each other in lockstep.
         let jitter = Duration::from_micros(local.rng.next_u64() % micros(backoff).max(1));
         (self.backoff, self.dial_at) = (Some(backoff), now + backoff / 2 + jitter);
 
         // A dial that has lost against the peer's own is no sign of trouble.
         if link.is_some() || self.accepted.is_none() {
-            if failure == Failure::Refused && self.process.is_some() {
+            if is_refused && self.process.is_some() {
                 local.outputs.push(Output::Step(Input::PeerGone(self.id)));
             }
             local.outputs.push(Output::Unlinked(self.id, failure));

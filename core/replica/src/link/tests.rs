@@ -104,6 +104,27 @@ fn simultaneous_dials_settle_on_one_connection_in_every_order() {
     assert!(race.explore() > 100);
 }
 
+#[test]
+fn only_a_refused_dial_to_a_local_peer_is_repeated_sooner() {
+    let longest_pause = |are_local, failure: Failure| {
+        let mut links = links(1);
+        links.local.settings = settings().with_local_peers(are_local);
+        let pauses = (0..100).map(|_| {
+            let now = links.deadline();
+            links.wake(now);
+            let Some(Output::Dial(dial, _)) = links.take_outputs().last() else { panic!() };
+            links.closed(now, dial, failure.clone());
+            links.deadline() - now
+        });
+        pauses.max().unwrap()
+    };
+    let (wait, lost) = (settings().redial_delay_max(), Failure::Network(String::new()));
+    assert!(longest_pause(true, Failure::Refused) <= wait / 5);
+    for pause in [longest_pause(false, Failure::Refused), longest_pause(true, lost)] {
+        assert!(wait / 2 < pause && pause <= wait, "{pause:?}");
+    }
+}
+
 fn link_to(links: &mut Links, now: Instant, peer: PeerId) -> Result<ConnectionId, Error> {
     let connection = links.accept(now, peer.clone())?;
     links.receive(now, connection, packet(Part::start(&peer, Prefix::default())));

@@ -16,6 +16,8 @@ pub struct Config {
     pub initial_members: Vec<Member>,
     /// See [`raft::Config::bootstrap_delay`].
     pub bootstrap_delay: Option<Duration>,
+    /// See [`raft::Config::expects_no_peer`], and [`Flags`](crate::startup::Flags) for when it holds.
+    pub expects_no_peer: bool,
     /// See [`raft::Config::is_restored`].
     pub is_restored: bool,
     /// See [`raft::Config::is_unconfirmed`].
@@ -43,6 +45,7 @@ impl Config {
             incarnation,
             initial_members: members,
             bootstrap_delay: None,
+            expects_no_peer: false,
             is_restored: false,
             is_unconfirmed: false,
             no_duplicates: true,
@@ -57,6 +60,7 @@ impl Config {
         let members = self.initial_members.clone();
         let mut config = raft::Config::new(self.id, self.incarnation, members, self.seed);
         config.bootstrap_delay = self.bootstrap_delay;
+        config.expects_no_peer = self.expects_no_peer;
         config.is_restored = self.is_restored;
         config.is_unconfirmed = self.is_unconfirmed;
         config.identical_snapshots = true;

@@ -153,6 +153,15 @@ fn founder_goes_on_after_a_crash_unless_its_directory_is_doubted() {
 }
 
 #[test]
+fn only_a_sole_initial_member_on_one_machine_expects_no_peer() {
+    let local = |size| Flags { is_local: true, ..flags(size) };
+    assert!(local(1).expects_no_peer());
+    for other in [flags(1), local(0), local(3), Flags { node: NodeId(2), ..local(1) }] {
+        assert!(!other.expects_no_peer(), "{other:?}");
+    }
+}
+
+#[test]
 fn sole_initial_member_creates_its_cluster_unless_another_expects_it() {
     let expected = || vec![Answer::DialedBy(ELSEWHERE)];
     let cases = [

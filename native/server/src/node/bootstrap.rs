@@ -349,7 +349,7 @@ impl<'a> Start<'a> {
 }
 
 /// What the resolved `options` and `raft-kv init` have told the node.
-fn flags(options: &NodeOptions) -> Flags {
+pub(super) fn flags(options: &NodeOptions) -> Flags {
     let initial_members = options.initial_members().to_vec();
     let bootstrap = if permission::exists(&options.data_dir, options.archive.is_some()) {
         Bootstrap::Permitted
@@ -365,6 +365,7 @@ fn flags(options: &NodeOptions) -> Flags {
         initial_members,
         bootstrap,
         is_directory_assumed: false,
+        is_local: options.is_local(),
     }
 }
 

@@ -50,8 +50,9 @@ impl Transport {
             capacity_bytes: Some(settings.capacity_bytes),
             ..introduction(identity, *start, &options.address, options.cluster_version_max)
         };
-        let link_settings =
-            link::Settings::new(&options.timing).with_capacity(settings.capacity_bytes);
+        let link_settings = link::Settings::new(&options.timing)
+            .with_capacity(settings.capacity_bytes)
+            .with_local_peers(options.is_local());
         let links = Links::new(link_settings, identity.cluster, process);
         let state = Mutex::new(State { links, tasks: BTreeMap::new(), inputs: Vec::new() });
         Self {
