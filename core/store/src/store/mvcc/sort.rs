@@ -8,7 +8,7 @@ use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::failure::Failure;
 use crate::store::page::Page;
 use crate::store::version::Version;
-use crate::values::{ValueId, Values};
+use crate::values::{Handle, Outlook, Values};
 use raft_kv_protocol::api::{Item, Range};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::order::Order as _;
@@ -16,19 +16,23 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 /// A value in the order of the result. All values of one sort have the same variant.
+///
+/// A copy of its first bytes comes first, which saves many comparisons two cache misses.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum SortKey {
-    Ascending(Bytes),
-    Descending(Reverse<Bytes>),
+    Ascending((u64, Bytes)),
+    Descending(Reverse<(u64, Bytes)>),
 }
 
 impl SortKey {
     fn new(value: Bytes, descending: bool) -> Self {
-        if descending { Self::Descending(Reverse(value)) } else { Self::Ascending(value) }
+        let head = std::array::from_fn(|index| value.get(index).copied().unwrap_or(0));
+        let key = (u64::from_be_bytes(head), value);
+        if descending { Self::Descending(Reverse(key)) } else { Self::Ascending(key) }
     }
 
     fn into_value(self) -> Bytes {
-        let (Self::Ascending(value) | Self::Descending(Reverse(value))) = self;
+        let (Self::Ascending((_, value)) | Self::Descending(Reverse((_, value)))) = self;
         value
     }
 }
@@ -47,35 +51,54 @@ pub(super) fn sort_by_value(
     let limit = range.limit.and_then(|limit| usize::try_from(limit).ok());
     let count = limit.map_or(usize::MAX, |limit| limit.saturating_add(1)).min(versions.len());
     let held_bytes = held_bytes_max(versions, count, |version| version.large_bytes() > 0);
-    let cold_bytes = held_bytes_max(versions, count, |version| cold_id(version, values).is_some());
+    let is_cold = |version: Version<'_>| cold_handle(version, values).is_some();
+    let cold_bytes = held_bytes_max(versions, count, is_cold);
     if !budget.has_room_to_sort(held_bytes.max(cold_bytes), cold_bytes) {
         keep_smallest_result(versions, range);
         return Ok(());
     }
 
-    let mut places = Vec::from_iter(0..versions.len());
-    places.sort_unstable_by_key(|place| versions[*place].handle());
-    let mut first = BinaryHeap::new();
-    for place in places {
-        if let Some(compact_revision) = versions[place].erased_at() {
-            return Err(Failure::Compacted { compact_revision }.into());
+    // The values in memory come first, in key order, and then the cold ones.
+    let cold_handles = versions.iter().map(|version| cold_handle(*version, values));
+    let mut places = Vec::from_iter(cold_handles.zip(0..));
+    places.sort_unstable();
+    let mut entries =
+        places.iter().enumerate().map(|(index, &(handle, place)): (_, &(_, usize))| {
+            if let Some(compact_revision) = versions[place].erased_at() {
+                return Err(Failure::Compacted { compact_revision }.into());
+            }
+            let value = versions[place].value.as_ref().expect("a range has no tombstones");
+            if handle.is_some() {
+                let upcoming = places[index..].iter().filter_map(|(handle, _)| *handle);
+                budget.read_ahead(values, upcoming, Outlook::default());
+            }
+            Ok((SortKey::new(budget.read(values, value)?, range.descending), place))
+        });
+    let mut first: Vec<_> = entries.by_ref().take(count).collect::<Result<_, ReadError>>()?;
+    if count < places.len() {
+        let mut heap = BinaryHeap::from(first);
+        for entry in entries {
+            let entry = entry?;
+            if let Some(mut last) = heap.peek_mut().filter(|last| entry < **last) {
+                *last = entry;
+            }
         }
-        let value = versions[place].value.as_ref().expect("a range has no tombstones");
-        first.push((SortKey::new(budget.read(values, value)?, range.descending), place));
-        if first.len() > count {
-            first.pop();
-        }
+        first = heap.into_vec();
     }
+    first.sort_unstable();
 
     // The result is measured by its items. A value that is kept without being one of them would use
     // up room that no later attempt reserves, so none would succeed (seed 138026856).
     let mut page = Page::of(range);
     let mut sorted = Vec::with_capacity(count);
-    for (key, place) in first.into_sorted_vec() {
+    for (key, place) in first {
         let version = versions[place];
         let is_returned = !range.keys_only && page.admit(version.data_bytes());
-        if let Some(id) = cold_id(version, values).filter(|_| is_returned) {
-            budget.keep_sorted(id, key.into_value());
+        if is_returned
+            && cold_bytes > 0
+            && let Some(handle) = cold_handle(version, values)
+        {
+            budget.keep_sorted(handle.id, key.into_value());
         }
         sorted.push(version);
     }
@@ -106,11 +129,13 @@ fn held_bytes_max(
 ) -> usize {
     let counted = versions.iter().filter(|version| counts(**version));
     let mut lengths = Vec::from_iter(counted.map(|version| version.value_bytes()));
-    lengths.order();
+    if lengths.len() > count {
+        lengths.order();
+    }
     lengths.iter().rev().take(count + 1).sum()
 }
 
-/// The number of the value of `version`, if that is cold.
-fn cold_id(version: Version<'_>, values: &Values) -> Option<ValueId> {
-    values.peek(version.value.as_ref()?).err().map(|handle| handle.id)
+/// The handle of the value of `version`, if that is cold.
+fn cold_handle(version: Version<'_>, values: &Values) -> Option<Handle> {
+    values.peek(version.value.as_ref()?).err()
 }
