@@ -36,13 +36,6 @@ impl Key {
             Self::Long(bytes) => bytes,
         }
     }
-
-    pub(crate) fn to_bytes(&self) -> Bytes {
-        match self {
-            Self::Short { .. } => Bytes::copy_from_slice(self.as_bytes()),
-            Self::Long(bytes) => bytes.clone().into(),
-        }
-    }
 }
 
 impl Borrow<[u8]> for Key {
@@ -210,7 +203,7 @@ mod tests {
         for length in 0..=SHORT_BYTES_MAX + 2 {
             let key = Key::new(&of(length));
             let next = Key::new(&of(length + 1));
-            assert_eq!((key.as_bytes(), key.to_bytes()), (&of(length)[..], of(length).into()));
+            assert_eq!(key.as_bytes(), of(length));
             assert_eq!((key.cmp(&next), key == next), (Ordering::Less, false));
             let same = Key::new(&of(length));
             assert_eq!((key.cmp(&same), key == same), (Ordering::Equal, true));

@@ -1,5 +1,6 @@
 //! Evaluates reads against the store.
 
+use crate::collections::key::Key;
 use crate::store::Store;
 use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::journal::Reader;
@@ -9,10 +10,14 @@ use crate::values::{CorruptFile, Outlook, ValueReader};
 use raft_kv_protocol::api::{
     Item, KeyHistory, LeaseBatch, LeaseInfo, LeaseList, Range, RangeResult, Renewed,
 };
+use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::Limits;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{LeaseId, Revision};
 use std::time::Duration;
+
+/// This many keys of a lease share a buffer in a reply.
+const PACKED_KEYS: usize = 64;
 
 impl Store {
     /// Reads a range of keys.
@@ -161,11 +166,13 @@ impl Store {
         budget: &mut WorkBudget,
     ) -> Result<LeaseInfo, ReadError> {
         let lease = self.leases.get(id).ok_or(Error::LeaseNotFound)?;
-        let mut keys = Vec::new();
-        for key in self.leases.keys(id).take_while(|_| with_keys) {
+        let mut kept = Vec::new();
+        for key in self.leases.keys(id).take_while(|_| with_keys).map(Key::as_bytes) {
             budget.spend(1)?;
-            keys.extend(budget.keeps(key.as_bytes().len()).then(|| key.to_bytes()));
+            kept.extend(budget.keeps(key.len()).then_some(key));
         }
+        // A result that is only measured needs none.
+        let keys = if budget.shortfall().is_some() { Vec::new() } else { packed(&kept) };
         Ok(LeaseInfo {
             revision: self.revision(),
             id,
@@ -174,4 +181,18 @@ impl Store {
             keys,
         })
     }
+}
+
+/// Copies `keys` into a few buffers. To share each key with the store would cost three cache misses:
+/// to count the reference, to encode the key, and to drop it.
+fn packed(keys: &[&[u8]]) -> Vec<Bytes> {
+    let mut packed = Vec::with_capacity(keys.len());
+    for keys in keys.chunks(PACKED_KEYS) {
+        let (buffer, mut end) = (Bytes::from(keys.concat()), 0);
+        packed.extend(keys.iter().map(|key| {
+            end += key.len();
+            buffer.slice(end - key.len()..end)
+        }));
+    }
+    packed
 }
