@@ -10,6 +10,9 @@ const FLAG_TAGS_MAX: u8 = 8;
 
 /// Whether `c` is a control, bidirectional, zero-width or unusual space character.
 fn is_hidden(c: char) -> bool {
+    if c.is_ascii() {
+        return c.is_ascii_control();
+    }
     c.is_control()
         || (c.is_whitespace() && c != ' ')
         || matches!(u32::from(c), 0xad | 0x34f | 0x61c | 0x115f | 0x1160 | 0x180e | 0x3164 | 0xfeff)

@@ -8,7 +8,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 /// The JSON form of bytes that are not valid UTF-8.
 #[derive(Serialize, Deserialize)]
@@ -145,14 +145,34 @@ pub fn escape(bytes: &[u8], mut needs_escape: impl FnMut(char) -> bool) -> Strin
             match c {
                 _ if !needs_escape(c) => text.push(c),
                 '\\' | '\t' | '\n' | '\r' | '\u{80}'.. => text.extend(c.escape_default()),
-                _ => _ = write!(text, "\\x{:02X}", u32::from(c)),
+                _ => text.push_str(escaped_byte(c as u8)),
             }
         }
-        for byte in chunk.invalid() {
-            _ = write!(text, "\\x{byte:02X}");
-        }
+        chunk.invalid().iter().for_each(|byte| text.push_str(escaped_byte(*byte)));
     }
     text
+}
+
+/// The notation `\xFF`, from a table. Most bytes of a binary value need it.
+#[inline]
+fn escaped_byte(byte: u8) -> &'static str {
+    const fn notation(byte: usize) -> [u8; 4] {
+        let digits = b"0123456789ABCDEF";
+        [b'\\', b'x', digits[byte >> 4], digits[byte & 15]]
+    }
+    const NOTATIONS: [[u8; 4]; 256] = {
+        let (mut all, mut byte) = ([[0; 4]; 256], 0);
+        while byte < all.len() {
+            all[byte] = notation(byte);
+            byte += 1;
+        }
+        all
+    };
+    const TABLE: &str = match str::from_utf8(NOTATIONS.as_flattened()) {
+        Ok(table) => table,
+        Err(_) => panic!("the notation is ASCII"),
+    };
+    &TABLE[4 * usize::from(byte)..][..4]
 }
 
 /// Formats a number of bytes, such as `1.5 MiB`.
@@ -191,6 +211,13 @@ pub(crate) mod only {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_byte_is_escaped_in_upper_case_hexadecimal() {
+        for byte in (0..=u8::MAX).filter(|byte| !b"\\\t\n\r".contains(byte)) {
+            assert_eq!(escape(&[byte], |_| true), format!("\\x{byte:02X}"));
+        }
+    }
 
     #[test]
     fn base16_round_trips_and_rejects_invalid_digits() {
