@@ -9,6 +9,7 @@ use raft_kv_replica::storage::StorageInput;
 use raft_kv_store::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_store::files::{Directory, FileId, FileKind, SharedFile};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 /// A checkpoint is encoded in chunks of this many bytes, as in a real node.
@@ -21,6 +22,9 @@ pub struct Traffic {
     pub written_bytes: u64,
     /// The bytes read from files.
     pub read_bytes: u64,
+    /// The requests to a device whose system caches only what is prefetched: one for each new
+    /// prefetch, and one for each read of other bytes.
+    pub reads: u64,
     /// The bytes that went into the compressor.
     pub compressed_bytes: u64,
     /// The bytes that came out of the decompressor.
@@ -84,7 +88,7 @@ impl Disk {
 
     fn new_file(&self, content: Vec<u8>) -> Arc<File> {
         self.traffic.get().written_bytes += content.len() as u64;
-        Arc::new(File { content, traffic: self.traffic.clone() })
+        Arc::new(File { content, prefetched: Mutex::default(), traffic: self.traffic.clone() })
     }
 }
 
@@ -149,7 +153,15 @@ impl Directory for Disk {
 #[derive(Debug)]
 struct File {
     content: Vec<u8>,
+    /// The end of each prefetched range, by its start.
+    prefetched: Mutex<BTreeMap<u64, u64>>,
     traffic: SharedTraffic,
+}
+
+impl File {
+    fn prefetched(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
+        self.prefetched.lock().expect("counting does not panic")
+    }
 }
 
 impl ReadAt for File {
@@ -159,9 +171,16 @@ impl ReadAt for File {
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Corrupt> {
         self.traffic.get().read_bytes += buffer.len() as u64;
+        let cached_until = self.prefetched().range(..=offset).next_back().map(|(_, end)| *end);
+        self.traffic.get().reads += u64::from(cached_until < Some(offset + buffer.len() as u64));
         let start = offset as usize;
         buffer.copy_from_slice(self.content.get(start..start + buffer.len()).ok_or(Corrupt)?);
         Ok(())
+    }
+
+    fn prefetch(&self, bytes: Range<u64>) {
+        let is_new = self.prefetched().insert(bytes.start, bytes.end).is_none();
+        self.traffic.get().reads += u64::from(is_new);
     }
 
     fn on_decompressed(&self, bytes: u64) {

@@ -8,6 +8,7 @@
 
 mod cluster;
 mod disk;
+pub mod growth;
 mod node;
 pub mod objects;
 pub mod requests;

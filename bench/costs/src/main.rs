@@ -6,6 +6,7 @@
 
 mod callgrind;
 mod core_instructions;
+mod growth;
 mod node_instructions;
 mod record;
 mod storage;
@@ -67,7 +68,8 @@ impl Group {
                 "One node at 1/16 of the full scale, with 512 objects and 12,500 idle keys.\n\
                  A pod has about 6 KiB, and a random value 4 KiB. The compaction and the cold gets \
                  are of\nrandom values. \"Per byte\" means per byte of the values that were put or \
-                 compacted."
+                 compacted.\nThe counts from \"cold list\" on have data of their own; see \
+                 bench/core/src/growth.rs."
             }
             Self::FullStorage => {
                 "The same at the full scale: a node with 512 MiB, 8,192 objects and 200,000 idle \
@@ -91,8 +93,12 @@ impl Group {
 
     fn measure(self, arguments: &Arguments) -> Result<Vec<Count>, String> {
         match self {
-            Self::Storage => Ok(storage::measure(Scale::Small)),
-            Self::FullStorage => Ok(storage::measure(Scale::Full)),
+            Self::Storage => {
+                Ok([storage::measure, growth::measure].map(|it| it(Scale::Small)).concat())
+            }
+            Self::FullStorage => {
+                Ok([storage::measure, growth::measure].map(|it| it(Scale::Full)).concat())
+            }
             Self::Core => {
                 prepare_callgrind(arguments)?;
                 core_instructions::measure(&arguments.core, &arguments.profiles)
