@@ -46,8 +46,8 @@ pub trait ReadAt {
         self.read(offset, buffer).map_err(|Corrupt| ReadFault::Corrupt)
     }
 
-    /// Like [`ReadAt::read`], but tries only once, and returns whether it has succeeded. This is for
-    /// reading ahead: a bad sector among bytes that nobody needs must not stop the node.
+    /// Like [`ReadAt::read`], but tries only once, and returns whether it has succeeded. This is
+    /// for reading ahead: a bad sector among bytes that nobody needs must not stop the node.
     fn try_read(&self, offset: u64, buffer: &mut [u8]) -> bool {
         self.read(offset, buffer).is_ok()
     }

@@ -16,7 +16,7 @@ pub struct Config {
     pub initial_members: Vec<Member>,
     /// See [`raft::Config::bootstrap_delay`].
     pub bootstrap_delay: Option<Duration>,
-    /// See [`raft::Config::expects_no_peer`], and [`Flags`](crate::startup::Flags) for when it holds.
+    /// See [`raft::Config::expects_no_peer`]. The [flags](crate::startup::Flags) decide it.
     pub expects_no_peer: bool,
     /// See [`raft::Config::is_restored`].
     pub is_restored: bool,

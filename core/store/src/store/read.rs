@@ -183,8 +183,8 @@ impl Store {
     }
 }
 
-/// Copies `keys` into a few buffers. To share each key with the store would cost three cache misses:
-/// to count the reference, to encode the key, and to drop it.
+/// Copies `keys` into a few buffers. To share each key with the store would cost three cache
+/// misses: to count the reference, to encode the key, and to drop it.
 fn packed(keys: &[&[u8]]) -> Vec<Bytes> {
     let mut packed = Vec::with_capacity(keys.len());
     for keys in keys.chunks(PACKED_KEYS) {

@@ -28,8 +28,8 @@ const KEPT_BYTES_MAX: usize = 256 << 10;
 /// An extent is read as a whole if at least this fraction of it is wanted.
 const DENSITY_DIVISOR: u64 = 8;
 
-/// The longest extent that is read as a whole, in bytes. The blocks of a longer one are large enough
-/// for a read of their own.
+/// The longest extent that is read as a whole, in bytes. The blocks of a longer one are large
+/// enough for a read of their own.
 const EXTENT_BYTES_MAX: u64 = 1 << 20;
 
 /// A value cannot be read, because its file does not have what was written to it.
