@@ -148,16 +148,10 @@ fn check_new_cluster(store: &Store) -> Check {
             && new.auth().is_enabled() == store.auth().is_enabled()
             && new.alarms().next().is_none()
     });
-    ensure(
-        is_right && [0, BUMP].iter().all(|it| survives_its_files(store, *it)),
-        Property::Restore,
-        || {
-            format!(
-                "a restore of revision {} into a new cluster has the wrong state",
-                store.revision()
-            )
-        },
-    )
+    let is_stored = [0, BUMP].into_iter().all(|bump| survives_its_files(store, bump));
+    ensure(is_right && is_stored, Property::Restore, || {
+        format!("a restore of revision {} into a new cluster has the wrong state", store.revision())
+    })
 }
 
 /// Whether the files that a restore writes have the state of the new cluster.

@@ -60,20 +60,19 @@ pub(super) fn sort_by_value(
 
     // The values in memory come first, in key order, and then the cold ones.
     let cold_handles = versions.iter().map(|version| cold_handle(*version, values));
-    let mut places = Vec::from_iter(cold_handles.zip(0..));
+    let mut places = Vec::from_iter(cold_handles.zip(0_usize..));
     places.sort_unstable();
-    let mut entries =
-        places.iter().enumerate().map(|(index, &(handle, place)): (_, &(_, usize))| {
-            if let Some(compact_revision) = versions[place].erased_at() {
-                return Err(Failure::Compacted { compact_revision }.into());
-            }
-            let value = versions[place].value.as_ref().expect("a range has no tombstones");
-            if handle.is_some() {
-                let upcoming = places[index..].iter().filter_map(|(handle, _)| *handle);
-                budget.read_ahead(values, upcoming, Outlook::default());
-            }
-            Ok((SortKey::new(budget.read(values, value)?, range.descending), place))
-        });
+    let mut entries = places.iter().enumerate().map(|(index, &(handle, place))| {
+        if let Some(compact_revision) = versions[place].erased_at() {
+            return Err(Failure::Compacted { compact_revision }.into());
+        }
+        let value = versions[place].value.as_ref().expect("a range has no tombstones");
+        if handle.is_some() {
+            let upcoming = places[index..].iter().filter_map(|(handle, _)| *handle);
+            budget.read_ahead(values, upcoming, Outlook::default());
+        }
+        Ok((SortKey::new(budget.read(values, value)?, range.descending), place))
+    });
     let mut first: Vec<_> = entries.by_ref().take(count).collect::<Result<_, ReadError>>()?;
     if count < places.len() {
         let mut heap = BinaryHeap::from(first);
