@@ -211,20 +211,32 @@ fn mutate_table(file: &mut Vec<u8>, table: Block, tape: &mut Tape) -> Block {
     if tape.below(4) == 0 {
         return mutate_leaf(file, table, tape);
     }
-    if let Ok((mut table, [])) = postcard::take_from_bytes::<JournalTable>(&content) {
+    if let Some((mut table, mut index)) = journal_table(&content) {
         let (records, rows, deaths) = &mut table;
         let records = records.iter_mut().map(|(_, block)| block);
-        let mut blocks: Vec<&mut Block> = records.chain(rows).chain(deaths).collect();
+        let mut blocks: Vec<&mut Block> =
+            records.chain(rows).chain(deaths).chain(index.iter_mut().flatten()).collect();
         let chosen = tape.below(blocks.len());
         if let Some(block) = blocks.get_mut(chosen) {
             **block = mutate_leaf(file, **block, tape);
         }
-        return append_block(file, &to_bytes(&table));
+        let index = index.as_ref().map(to_bytes).unwrap_or_default();
+        return append_block(file, &[to_bytes(&table), index].concat());
     }
     mutate_listing(file, table, tape, |file, page, tape| match tape.below(4) {
         0 => mutate_leaf(file, page, tape),
         _ => mutate_listing(file, page, tape, mutate_leaf),
     })
+}
+
+/// The lists of a journal file and the buckets of its index, unless `content` is another table.
+fn journal_table(content: &[u8]) -> Option<(JournalTable, Option<Vec<Block>>)> {
+    let (table, rest) = postcard::take_from_bytes(content).ok()?;
+    if rest.is_empty() {
+        return Some((table, None));
+    }
+    let (index, []) = postcard::take_from_bytes(rest).ok()? else { return None };
+    Some((table, Some(index)))
 }
 
 /// Lets `mutate` replace one block of a listing. Returns the reference to the new listing.

@@ -77,3 +77,15 @@ pub(super) fn find(file: &File, buckets: &[Block], key: &[u8]) -> Result<Vec<usi
     let own = entries.into_iter().filter(|(bits, _)| *bits == hash.low_bits());
     Ok(own.map(|(_, number)| number as usize).collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With another hash, the index of a stored file would silently hide its keys.
+    #[test]
+    fn hash_and_bucket_match_the_documented_format() {
+        let hash = KeyHash::of(b"/registry/pods/a");
+        assert_eq!((hash.0, hash.bucket(1_000), hash.low_bits()), (0xf2fa_dd7e, 949, [126, 221]));
+    }
+}
