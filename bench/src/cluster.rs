@@ -2,9 +2,13 @@
 
 use crate::calls::TIMEOUT;
 use crate::grpc::WINDOW_BYTES;
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
 use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_kv_etcd_api::etcdserverpb::{StatusRequest, StatusResponse};
-use raft_kv_launcher::{Cluster, Port, Process, cli_command, member_flags, with_memory};
+use raft_kv_launcher::{
+    Cluster, Port, Process, cli_command, join_flags, member_flags, with_memory,
+};
 use raft_kv_net::certificates::{self, CA, CertificatePaths, NODE, certificate_path, key_path};
 use raft_kv_net::tls::issue::Authority;
 use raft_kv_net::tls::{Connector, TlsError};
@@ -57,13 +61,17 @@ pub(crate) enum Layout {
     Single,
 }
 
-/// Paths of the two executables.
+/// Paths of the executables.
 #[derive(Clone, Debug)]
 pub(crate) struct Programs {
     /// `raft-kv`.
     pub(crate) ours: PathBuf,
     /// `etcd`.
     pub(crate) etcd: PathBuf,
+    /// `etcdctl`.
+    pub(crate) etcdctl: PathBuf,
+    /// `etcdutl`.
+    pub(crate) etcdutl: PathBuf,
 }
 
 /// How the nodes of raft-kv differ from those that an operator gets by default.
@@ -95,6 +103,13 @@ impl System {
             Self::RaftKv => "raft-kv",
             Self::Etcd => "etcd",
         }
+    }
+}
+
+impl Layout {
+    /// The number of initial members. It is also the index of one more node, which may join them.
+    pub(crate) fn size(self) -> usize {
+        if self == Self::Single { 1 } else { NODES }
     }
 }
 
@@ -132,11 +147,11 @@ impl MeasuredCluster {
         }
         // Flush dirty pages, so that this cluster does not pay for the previous one's writes.
         sync();
-        let size = if layout == Layout::Single { 1 } else { NODES };
-        let etcd_ports = (0..size).map(|_| (Port::claim(), Port::claim())).collect();
+        let size = layout.size();
+        let etcd_ports = (0..=size).map(|_| (Port::claim(), Port::claim())).collect();
         let tls = (layout == Layout::Tls).then(|| issue_certificates(&dir.join("certs")));
         let tls = tls.transpose().map_err(|error| error.0)?;
-        let mut nodes = Cluster::in_directory(&dir, size, 0);
+        let mut nodes = Cluster::in_directory(&dir, size, 1);
         if system == System::Etcd {
             nodes.set_host("127.0.0.1");
         }
@@ -161,7 +176,12 @@ impl MeasuredCluster {
     fn raft_kv_command(&self, node: usize) -> Command {
         let mut command = Command::new(&self.programs.ours);
         let id = id_of(node);
-        command.args(member_flags(id, &self.nodes.list(), &self.nodes.data_dir(id)));
+        let (members, dir) = (self.nodes.list(), self.nodes.data_dir(id));
+        if node < self.size() {
+            command.args(member_flags(id, &members, &dir));
+        } else {
+            command.args(join_flags(id, &members, self.address(node), &dir));
+        }
         if self.tls.is_some() {
             command.arg("--certs-dir").arg(self.nodes.certs_dir());
         }
@@ -197,13 +217,10 @@ impl MeasuredCluster {
     }
 
     fn etcd_command(&self, node: usize) -> Command {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        let url = |port: &Port| format!("{scheme}://127.0.0.1:{}", port.number());
-        let members: Vec<String> = (0..self.size())
-            .map(|other| format!("node-{other}={}", url(&self.etcd_ports[other].0)))
+        let members: Vec<String> = (0..self.size().max(node + 1))
+            .map(|other| format!("node-{other}={}", self.peer_url(other)))
             .collect();
-        let client = format!("{scheme}://{}", self.addresses()[node]);
-        let peer = url(&self.etcd_ports[node].0);
+        let (client, peer) = (self.url(self.address(node)), self.peer_url(node));
         let mut command = Command::new(&self.programs.etcd);
         command
             .args(["--name", &format!("node-{node}"), "--initial-cluster", &members.join(",")])
@@ -212,13 +229,16 @@ impl MeasuredCluster {
             // The benchmarks would exceed the default quota of 2 GiB.
             .args(["--log-level", "error", "--quota-backend-bytes", "8589934592", "--data-dir"])
             .arg(self.nodes.data_dir(id_of(node)));
+        if node == self.size() {
+            command.args(["--initial-cluster-state", "existing"]);
+        }
         if self.layout == Layout::Single {
             // kubeadm sets this. By default, etcd 3.5 keeps ten times as many entries in memory.
             command.args(["--snapshot-count", "10000"]);
         }
         if self.tls.is_some() {
             // If gRPC shares a TLS port with HTTP, etcd serves it through a slower HTTP/2 server.
-            command.args(["--listen-client-http-urls", &url(&self.etcd_ports[node].1)]);
+            command.args(["--listen-client-http-urls", &self.url(&self.http_address(node))]);
             let certs = self.nodes.certs_dir();
             for side in ["--", "--peer-"] {
                 command.arg(format!("{side}client-cert-auth"));
@@ -230,14 +250,45 @@ impl MeasuredCluster {
         command
     }
 
-    /// Each node's client address.
+    /// Each initial member's client address.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        self.nodes.addresses().to_vec()
+        self.nodes.addresses()[..self.size()].to_vec()
+    }
+
+    /// A node's client address.
+    pub(crate) fn address(&self, node: usize) -> &str {
+        self.nodes.address(id_of(node))
+    }
+
+    /// The address at which a node serves HTTP/1.1.
+    pub(crate) fn http_address(&self, node: usize) -> String {
+        if self.system == System::Etcd && self.tls.is_some() {
+            return format!("127.0.0.1:{}", self.etcd_ports[node].1.number());
+        }
+        self.address(node).to_owned()
+    }
+
+    /// The URL at which the other members reach a node.
+    pub(crate) fn peer_url(&self, node: usize) -> String {
+        match self.system {
+            System::RaftKv => self.url(self.address(node)),
+            System::Etcd => self.url(&format!("127.0.0.1:{}", self.etcd_ports[node].0.number())),
+        }
+    }
+
+    /// An address with the cluster's scheme.
+    pub(crate) fn url(&self, address: &str) -> String {
+        format!("{}://{address}", if self.tls.is_some() { "https" } else { "http" })
+    }
+
+    /// The connector of clients, if the nodes use TLS.
+    pub(crate) fn tls(&self) -> Option<Connector> {
+        self.tls.clone()
     }
 
     /// A new gRPC connection to a node. It is opened on first use, and again after it breaks.
     pub(crate) fn channel(&self, node: usize) -> Channel {
-        let endpoint = Endpoint::from_shared(format!("http://{}", self.addresses()[node]))
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.address(node)))
             .expect("a node's address is valid")
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
@@ -271,7 +322,7 @@ impl MeasuredCluster {
     }
 
     /// A node's status, or `None` if it does not respond.
-    async fn status(&self, node: usize) -> Option<StatusResponse> {
+    pub(crate) async fn status(&self, node: usize) -> Option<StatusResponse> {
         let mut client = MaintenanceClient::new(self.channel(node));
         Some(
             timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {}))
@@ -367,27 +418,25 @@ impl MeasuredCluster {
 
     /// The process IDs of the running nodes.
     pub(crate) fn pids(&self) -> Vec<u32> {
-        (0..self.size())
+        (0..=self.size())
             .filter_map(|node| self.nodes.process(id_of(node)))
             .map(Process::id)
             .collect()
     }
 
+    /// Whether a node has been started, and not killed since.
+    pub(crate) fn is_running(&self, node: usize) -> bool {
+        self.nodes.process(id_of(node)).is_some()
+    }
+
     /// Total CPU time of the running nodes since they started.
     pub(crate) fn cpu(&self) -> Result<Duration, String> {
-        let per_second = rustix::param::clock_ticks_per_second() as f64;
-        let mut ticks = 0.0;
-        for pid in self.pids() {
-            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-            // Skip the command name, which may contain spaces. Then utime and stime are at 11, 12.
-            let fields: Vec<&str> =
-                stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-            for index in [11, 12] {
-                let field = fields.get(index).and_then(|field| field.parse::<f64>().ok());
-                ticks += field.ok_or_else(|| format!("cannot parse /proc/{pid}/stat"))?;
-            }
-        }
-        Ok(Duration::from_secs_f64(ticks / per_second))
+        let of = |pid: u32| {
+            let time = clock_getcpuclockid(Pid::from_raw(pid as i32)).and_then(|clock| clock.now());
+            time.map(Duration::from)
+                .map_err(|error| format!("process {pid} has no clock ({error})"))
+        };
+        self.pids().into_iter().map(of).sum()
     }
 
     /// The running nodes' total for a `field` of /proc/PID/io, such as `write_bytes`, in MiB.
@@ -424,14 +473,20 @@ impl MeasuredCluster {
         self.nodes.wipe(id_of(node))
     }
 
-    fn size(&self) -> usize {
-        self.nodes.addresses().len()
+    /// The system that the nodes run.
+    pub(crate) fn system(&self) -> System {
+        self.system
+    }
+
+    /// The number of initial members.
+    pub(crate) fn size(&self) -> usize {
+        self.layout.size()
     }
 }
 
 impl Drop for MeasuredCluster {
     fn drop(&mut self) {
-        (0..self.size()).for_each(|node| self.kill(node));
+        (0..=self.size()).for_each(|node| self.kill(node));
         let _ = fs::remove_dir_all(self.nodes.dir());
     }
 }

@@ -7,9 +7,9 @@ mod cluster;
 mod coordination;
 mod fixed_work;
 mod fsync_probe;
-mod growth;
 mod grpc;
 mod large;
+mod matrix;
 mod measure;
 mod mix;
 mod recovery;
@@ -34,12 +34,18 @@ use std::time::Duration;
 #[derive(Debug, Parser)]
 #[command(args_override_self = true)]
 struct Arguments {
-    /// The raft-kv executable
+    /// The raft-kv executable. `--matrix` runs the raft-cli beside it
     #[arg(long, value_name = "FILE", default_value = "target/release/raft-kv")]
     ours: PathBuf,
     /// The etcd executable
     #[arg(long, value_name = "FILE", default_value = "etcd", env = "ETCD")]
     etcd: PathBuf,
+    /// The etcdctl executable [default: the one beside etcd]
+    #[arg(long, value_name = "FILE")]
+    etcdctl: Option<PathBuf>,
+    /// The etcdutl executable [default: the one beside etcd]
+    #[arg(long, value_name = "FILE")]
+    etcdutl: Option<PathBuf>,
     /// Directory for data and results, on a real disk; earlier contents are overwritten
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     dir: PathBuf,
@@ -47,31 +53,32 @@ struct Arguments {
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=20))]
     repetitions: Option<u8>,
-    /// Duration of each measurement. The mix runs four times as long, and a cell of the growth
-    /// table at most twice as long
+    /// Duration of each measurement. The mix runs four times as long
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// Number of distinct keys. The fixed work has half as many, and the growth table also a tenth
-    /// and ten times as many
+    /// Number of distinct keys. The fixed work has half as many
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     keys: u64,
     /// Number of small keys that the fixed work stores first, and never changes
     #[arg(long, value_name = "N", default_value_t = 0)]
     idle_keys: usize,
-    /// Value size in bytes, except in the mix, the fixed work and the growth table
+    /// Value size in bytes, except in the mix and the fixed work
     #[arg(long, value_name = "N", default_value_t = 256)]
     value_bytes: usize,
     /// Run only benchmarks whose name contains this text, such as `mix`, `mix without TLS`,
-    /// `fixed work`, `failover`, `growth`, `watchers`, `leases`, `catching up`, `many keys`,
-    /// `many writes`, `gRPC`, `put` or `256 clients`. `aims` selects the main comparisons. May be
-    /// repeated
+    /// `fixed work`, `failover`, `watchers`, `leases`, `catching up`, `many keys`, `many writes`,
+    /// `gRPC`, `put` or `256 clients`. `aims` selects the main comparisons. With `--matrix`, run
+    /// only rows whose name contains each of its words, such as `lease/ gRPC`. May be repeated
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
     /// Measure only raft-kv, for example to profile it
     #[arg(long)]
     no_etcd: bool,
+    /// Instead, time each feature through each interface, at a small and a large size
+    #[arg(long, conflicts_with_all = ["repetitions", "seconds", "keys", "steady", "large"])]
+    matrix: bool,
     /// Instead, run the mix on raft-kv at a fixed rate for this long, and plot its resources
     #[arg(long, value_name = "MINUTES", conflicts_with_all = ["only", "repetitions", "seconds"])]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -91,6 +98,18 @@ struct Arguments {
 }
 
 impl Arguments {
+    fn programs(&self) -> Programs {
+        let or_beside_etcd = |given: &Option<PathBuf>, name| {
+            given.clone().unwrap_or_else(|| self.etcd.with_file_name(name))
+        };
+        Programs {
+            ours: self.ours.clone(),
+            etcd: self.etcd.clone(),
+            etcdctl: or_beside_etcd(&self.etcdctl, "etcdctl"),
+            etcdutl: or_beside_etcd(&self.etcdutl, "etcdutl"),
+        }
+    }
+
     fn systems(&self) -> &'static [System] {
         if self.no_etcd { &[System::RaftKv] } else { &[System::RaftKv, System::Etcd] }
     }
@@ -118,10 +137,13 @@ fn main() -> ExitCode {
 }
 
 async fn run(arguments: &Arguments) -> Result<(), String> {
-    let programs = Programs { ours: arguments.ours.clone(), etcd: arguments.etcd.clone() };
+    let programs = arguments.programs();
     let with_etcd = !arguments.no_etcd && arguments.steady.is_none() && arguments.large.is_none();
     let mut machine = Machine::detect(&programs, with_etcd)?;
     println!("{machine}\n");
+    if arguments.matrix {
+        return matrix::run(&programs, arguments, &machine).await;
+    }
     if let Some(minutes) = arguments.steady {
         return steady::run(&programs, arguments, &machine, minutes).await;
     }
@@ -131,7 +153,7 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
     let repetitions =
         arguments.repetitions.unwrap_or(if arguments.only.is_empty() { 3 } else { 1 });
     let mut metrics = Vec::new();
-    for scenario in Scenario::all(arguments.keys as usize) {
+    for scenario in Scenario::all() {
         if arguments.selects(&scenario.name(), scenario.is_aim()) {
             metrics.extend(scenario.run(&programs, arguments, repetitions).await?);
         }

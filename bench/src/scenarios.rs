@@ -2,8 +2,8 @@
 
 use crate::cluster::{Layout, MeasuredCluster, Programs, System};
 use crate::measure::{Workload, fill, measure};
-use crate::results::{Outcome, Samples, number};
-use crate::{Arguments, coordination, fixed_work, growth, mix, recovery};
+use crate::results::{Outcome, Samples};
+use crate::{Arguments, coordination, fixed_work, mix, recovery};
 use raft_kv_bench_data::Values;
 use serde::Serialize;
 use std::path::Path;
@@ -31,8 +31,6 @@ pub(crate) enum Scenario {
     Mix { tls: bool, values: Values },
     /// The resources that one node needs for a fixed number of updates; see [`fixed_work`].
     FixedWork { values: Values },
-    /// Reads and lagging watches in a store of this size; see [`growth`].
-    Growth { keys: usize },
     /// Events per second to 1,000 watchers.
     Watchers,
     /// Renewals per second of 50,000 leases.
@@ -49,16 +47,15 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    /// All scenarios, in the order of the report. `keys` is the middle size of the growth table.
-    pub(crate) fn all(keys: usize) -> Vec<Self> {
+    /// All scenarios, in the order of the report.
+    pub(crate) fn all() -> Vec<Self> {
         let mut all = Vec::new();
         for tls in [false, true] {
             all.extend(Values::ALL.map(|values| Self::Mix { tls, values }));
         }
         all.extend(Values::ALL.map(|values| Self::FixedWork { values }));
-        all.push(Self::Failover);
-        all.extend([keys / 10, keys, keys * 10].map(|keys| Self::Growth { keys }));
         all.extend([
+            Self::Failover,
             Self::Watchers,
             Self::Leases,
             Self::CatchingUp,
@@ -95,7 +92,6 @@ impl Scenario {
             Self::Mix { tls: false, values } => &format!("the mix without TLS, {}", values.name()),
             Self::Mix { tls: true, values } => &format!("the mix with TLS, {}", values.name()),
             Self::FixedWork { values } => &format!("fixed work, {}", values.name()),
-            Self::Growth { keys } => &format!("growth to {} keys", number(keys as f64)),
             Self::Watchers => "watchers",
             Self::Leases => "leases",
             Self::Failover => "failover",
@@ -135,7 +131,6 @@ impl Scenario {
                     fixed_work::store_idle_keys(&cluster, arguments.idle_keys).await?;
                     fixed_work::run(&mut cluster, values, keys as usize / 2).await?
                 }
-                Self::Growth { keys } => growth::run(&cluster, keys, 2 * duration).await?,
                 Self::Watchers => {
                     coordination::watchers(&cluster, value_bytes, repetitions).await?
                 }

@@ -8,6 +8,8 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench [--repetitions N] [--seconds N] [--keys N]
                          [--value-bytes N] [--only TEXT]... [--no-etcd]
                          [--ours FILE] [--dir DIR]
+       cargo xtask bench --matrix [--only WORDS]... [--no-etcd] [--ours FILE]
+                         [--dir DIR]
        cargo xtask bench --steady MINUTES [--rate N] [--values recorded|random]
                          [--keys N] [--ours FILE] [--dir DIR]
        cargo xtask bench --large GIB [--ours FILE] [--dir DIR]
@@ -23,8 +25,6 @@ otherwise idle. `--only` selects by name, and measures once by default:
   fixed work CPU time, heap, disk, bytes written and restart time of a single
              node that gets 50,000 objects and 100,000 updates.
   failover   The pause of writes after kill -9 of the leader.
-  growth     Pages, counts, lists, old revisions and lagging watches with
-             10,000, 100,000 and 1,000,000 keys.
   put, get   Small requests. A row names raft-kv's protocol; etcd gets gRPC.
   aims       The mix without TLS, the fixed work, failover, watchers, leases,
              gRPC puts and gets, and WebSocket puts.
@@ -34,6 +34,11 @@ Kubernetes, and on `random values` of 4 KiB, which cannot be compressed.
 
 The others are `watchers`, `leases`, `catching up`, `many keys` and
 `many writes`. `--no-etcd` measures only raft-kv, and `--ours` another build.
+
+`--matrix` times each feature through each interface that offers it, at a small
+and a large size. It prints etcd's CPU time divided by ours, the worst first, and
+writes DIR/matrix.md. It fails if any answer is wrong. `--only` selects the rows
+whose name, such as `lease/grant gRPC`, contains each of its words.
 
 `--steady` runs the mix on raft-kv alone, at 500 updates per second or `--rate`,
 and on recorded objects unless `--values random` is given.
@@ -53,25 +58,32 @@ unpacks into target/tools. Counts fsyncs with perf if it is available.
   cargo xtask bench                          about 50 minutes
   cargo xtask bench --only aims              about 8 minutes
   cargo xtask bench --only 'mix without TLS' --no-etcd
-  cargo xtask bench --only failover --only growth
+  cargo xtask bench --only failover --only leases
+  cargo xtask bench --matrix                 about 6 minutes
+  cargo xtask bench --matrix --only 'range/ CLI' --only watch/
   cargo xtask bench --steady 60
   cargo xtask bench --large 6
   ETCD=/opt/etcd/etcd cargo xtask bench --dir /mnt/ssd
 ";
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
-    if let Err(error) = tools::perf() {
+    let is_matrix = arguments.contains(&"--matrix");
+    if !is_matrix && let Err(error) = tools::perf() {
         eprintln!("fsyncs will not be counted: {error}");
     }
     let etcd = tools::etcd()?;
     let ours = dist::build_binary("raft-kv")?;
-    if arguments.contains(&"--large") {
+    if is_matrix || arguments.contains(&"--large") {
         dist::build_binary("raft-cli")?;
     }
     run::run(&mut cargo(["build", "--release", "--package=raft-kv-bench"]))?;
     let target = run::target_dir()?;
+    let mut command = Command::new(target.join("release/raft-bench"));
+    if is_matrix {
+        command.arg("--etcdctl").arg(tools::etcdctl()?).arg("--etcdutl").arg(tools::etcdutl()?);
+    }
     run::run(
-        Command::new(target.join("release/raft-bench"))
+        command
             .arg("--ours")
             .arg(ours)
             .arg("--etcd")
