@@ -227,8 +227,13 @@ fn restored_members_resync_one_that_was_not_restored() {
 /// A cluster keeps dialing the last IP address of a member whose name is gone.
 #[test]
 fn new_cluster_ignores_a_dial_that_is_meant_for_another_address() {
+    // Beyond loopback, a sole member waits for election timeouts before it creates a cluster.
+    const NAME: &str = "member.invalid:2380";
     let members = Members::prepare(1);
-    let mut node = Node::spawn(members.command(1, &[1], "new").arg("--election-timeout=50000"));
+    let mut command = members.command(1, &[1], "new");
+    command.arg(format!("--initial-cluster=m1=http://{NAME}"));
+    command.arg(format!("--initial-advertise-peer-urls=http://{NAME}"));
+    let mut node = Node::spawn(command.arg("--election-timeout=50000"));
     let address = members.peer_ports[0].address();
     wait_until("the node listens", || TcpStream::connect(&address).is_ok());
     let is_refused_as = async |name: &str| {
@@ -244,7 +249,7 @@ fn new_cluster_ignores_a_dial_that_is_meant_for_another_address() {
         for _ in 0..20 {
             assert!(is_refused_as("192.0.2.1:2380").await, "the node has stopped");
         }
-        is_refused_as(&address).await;
+        is_refused_as(NAME).await;
     });
     assert_eq!(node.wait(), 9);
 }

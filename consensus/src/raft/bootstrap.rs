@@ -16,17 +16,16 @@ use std::time::Duration;
 
 impl Raft {
     /// Sets the time of the first campaign of a node that would bootstrap a cluster.
+    ///
+    /// A restored node keeps its election timeout even if it is alone. A leader of its source needs
+    /// that time to object to being replaced (seed 145000488).
     pub(super) fn schedule_bootstrap(&mut self) {
         let Some(redial_delay) = self.config.bootstrap_delay else { return };
         let is_sole_member = self.configuration().members.keys().eq([&self.id()]);
-        let is_new = self.configuration().cluster_incarnation == Incarnation::UNKNOWN;
         if self.is_uninitialized() && is_sole_member && self.config.expects_no_peer {
             self.set_first_campaign(self.now + redial_delay);
         } else if self.is_uninitialized() {
             self.delay_bootstrap(self.deadline(), redial_delay);
-        } else if self.config.is_restored && is_new && is_sole_member {
-            // It would ignore whatever is left of an older cluster, so there is nobody to wait for.
-            self.set_first_campaign(self.now);
         }
     }
 
