@@ -18,8 +18,8 @@ const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "nod
 #[test]
 fn parts_of_the_replica_cannot_change_it() {
     // `flush` changes only the clone of a checkpoint.
-    let wiring = "apply directives disk duties flush histories memory requests responses \
-                  snapshots status tests";
+    let wiring = "apply directives disk duties flush histories memory proposing requests \
+                  responses snapshots status tests";
     let mut found = code_lines("core/replica/src/replica", |line| {
         words(line).any(|word| word == "Replica")
             || ["State", "Raft", "Store", "Effects"].iter().any(|name| {
@@ -115,7 +115,7 @@ fn packages_depend_on_each_other_in_one_direction() {
     let allowed = [
         ("bench", "protocol etcd-api net client cli launcher bench-data"),
         ("bench/core", &format!("{node} testbed bench-data")),
-        ("bench/costs", "etcd-api launcher core-bench"),
+        ("bench/costs", "etcd-api client launcher core-bench"),
         ("bench/data", ""),
         ("consensus", ""),
         ("core/protocol", "consensus"),

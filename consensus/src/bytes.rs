@@ -27,6 +27,7 @@ impl Bytes {
     }
 
     /// Copies `bytes` into a new buffer.
+    #[inline]
     pub fn copy_from_slice(bytes: &[u8]) -> Self {
         Self::from(Arc::from(bytes))
     }
@@ -36,6 +37,18 @@ impl Bytes {
         let mut buffer: Arc<[u8]> = repeat_n(0, length).collect();
         fill(Arc::get_mut(&mut buffer).expect("a new buffer is not shared"));
         Self::from(buffer)
+    }
+
+    /// The number of bytes. It takes no check of bounds, as the length of the slice would.
+    #[inline]
+    pub fn len(&self) -> usize {
+        (self.end - self.start) as usize
+    }
+
+    /// Whether there are no bytes.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.start == self.end
     }
 
     /// Returns a subrange that shares the buffer.

@@ -73,7 +73,7 @@ use crate::linearizability::certificate::Effect;
 use crate::sometimes::{Point, Sometimes};
 pub(crate) use plans::PlanReport;
 use raft_kv_consensus::internal::ChunkedVec;
-use raft_kv_consensus::{Body, Configuration, Durable, Event, Message};
+use raft_kv_consensus::{Body, Configuration, Durable, Entry, Event, Message};
 use raft_kv_protocol::api::{Caller, WatchEvent, WatchRequest, WatchResponse, Write};
 use raft_kv_protocol::config::{Limits, Timing};
 use raft_kv_protocol::error::Error;
@@ -740,22 +740,34 @@ impl Checker {
                     self.committed.push(Committed { term, chain, in_term });
                     let id = EntryId { term, index };
                     let link = self.chains.get(id).expect("every log entry is recorded");
-                    let is_executed = self.reference.commit(&link.entry, sometimes)?;
-                    let created = (term, link.created_at);
-                    self.leases.on_commit(
-                        &self.reference.model,
-                        created,
-                        is_executed,
-                        sometimes,
-                    )?;
+                    let (entry, created_at) = (link.entry.clone(), link.created_at);
+                    self.check_committed(&entry, created_at, sometimes)?;
                     self.check_cluster_version(id, sometimes)?;
-                    self.check_entry_for_clients(is_executed, sometimes)?;
                     if index == view.commit {
                         self.check_commit_rule(tracked, view, in_term, id)?;
                     }
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Applies the next committed entry to the model, and checks each of its commands.
+    fn check_committed(
+        &mut self,
+        entry: &Entry,
+        created_at: Instant,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        let commands = self.reference.begin_entry(entry)?;
+        for command in commands.iter().map(Some).chain(commands.is_empty().then_some(None)) {
+            let apply = |command| self.reference.apply(command, entry, sometimes);
+            let is_executed = command.map_or(Ok(false), apply)?;
+            let created = (entry.term, created_at);
+            self.leases.on_commit(&self.reference.model, created, is_executed, sometimes)?;
+            self.check_command_for_clients(is_executed, sometimes)?;
+        }
+        self.reference.end_entry(sometimes);
         Ok(())
     }
 

@@ -91,12 +91,11 @@ impl Harm {
     }
 }
 
-/// Returns the command at `index`, if it is the write that `operation` requested.
+/// Returns the command at `index` that is the write which `operation` requested.
 fn command_at(log: &Log, index: Index, operation: &Operation) -> Option<Command> {
     let Payload::Command(bytes) = &log.entry(index)?.payload else { return None };
-    let command = Command::decode(bytes)?;
-    let (key, call) = Call::of(&command.write)?;
-    (key == operation.key && call == operation.call).then_some(command)
+    let wanted = Some((operation.key.clone(), operation.call.clone()));
+    Command::decode_all(bytes)?.into_iter().find(|command| Call::of(&command.write) == wanted)
 }
 
 /// Returns whether `write` is missing at `index`. A compacted entry counts as present.

@@ -57,6 +57,7 @@ mod phases;
 mod queue;
 mod random;
 pub mod scenario;
+mod shared_reads;
 pub mod shrink;
 mod sim;
 mod sometimes;

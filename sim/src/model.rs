@@ -72,6 +72,8 @@ pub(crate) struct Model {
     revisions: ChunkedVec<Arc<Content>>,
     /// The state after each entry, by log index.
     states: ChunkedVec<State>,
+    /// The state before the last command.
+    previous: State,
     sessions: Sessions,
     last_command: ClusterTime,
 }
@@ -94,8 +96,15 @@ pub(crate) struct State {
     claims: Arc<Claims>,
     pub(crate) leases: Arc<BTreeMap<LeaseId, Lease>>,
     pub(crate) rules: Arc<Rules>,
-    /// The entry's command, if it has one, and the correct response to it.
-    pub(crate) command: Option<Arc<(Command, Response)>>,
+    /// The entry's commands so far, each with the correct response to it.
+    pub(crate) commands: Vec<Arc<(Command, Response)>>,
+}
+
+impl State {
+    /// The entry's last command so far.
+    pub(crate) fn command(&self) -> Option<&(Command, Response)> {
+        self.commands.last().map(Arc::as_ref)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -120,6 +129,7 @@ impl Model {
             limits,
             revisions: ChunkedVec::from_iter([Arc::default(), Arc::default()]),
             states: ChunkedVec::from_iter([State { revision: Revision(1), ..State::default() }]),
+            previous: State::default(),
             sessions: Sessions::default(),
             last_command: ClusterTime(0),
         }
@@ -151,22 +161,27 @@ impl Model {
         self.sessions.len()
     }
 
-    /// Follows an entry that has no command.
-    pub(crate) fn skip(&mut self) {
-        self.states.push(State { command: None, ..self.state(self.last()).clone() });
+    /// The state before the last command.
+    pub(crate) fn previous(&self) -> &State {
+        &self.previous
     }
 
-    /// Follows an entry with a command. Returns the correct response, and whether the command was
-    /// executed, which a retry is not. A grant without an ID gets `unused_id`, because the store is
-    /// free to choose any.
+    /// Follows the next entry. Its commands must be [applied](Model::apply) next.
+    pub(crate) fn begin_entry(&mut self) {
+        self.states.push(State { commands: Vec::new(), ..self.state(self.last()).clone() });
+    }
+
+    /// Follows a command of the last entry. Returns the correct response, and whether the command
+    /// was executed, which a retry is not. A grant without an ID gets `unused_id`, because the
+    /// store is free to choose any.
     pub(crate) fn apply(
         &mut self,
         time: ClusterTime,
         command: &Command,
         unused_id: LeaseId,
     ) -> (Response, bool) {
-        let index = self.last().next();
-        let mut state = self.state(self.last()).clone();
+        let index = self.last();
+        let mut state = self.state(index).clone();
         let elapsed = time.0.saturating_sub(self.last_command.0).min(2 * state.tick_interval_us());
         self.last_command = self.last_command.max(time);
         if !state.leases.is_empty() {
@@ -193,8 +208,9 @@ impl Model {
             self.sessions.record(session, write, caller.name(), index, response.clone());
         }
         self.evict(&mut state);
-        state.command = Some(Arc::new((command.clone(), response.clone())));
-        self.states.push(state);
+        state.commands.push(Arc::new((command.clone(), response.clone())));
+        let last = self.states.get_mut(index.0 as usize).expect("the entry has begun");
+        self.previous = std::mem::replace(last, state);
         (response, is_executed)
     }
 
@@ -484,7 +500,7 @@ impl Model {
                 }
                 Op::Claim { key, id } => {
                     if draft.keys.get(key).is_some() {
-                        let id = if id.0 == 0 { ClaimId(self.last().next().0) } else { *id };
+                        let id = if id.0 == 0 { ClaimId(self.last().0) } else { *id };
                         Arc::make_mut(&mut draft.claims).insert(key.clone(), id);
                     }
                     OpResult::Claim

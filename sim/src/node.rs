@@ -6,6 +6,7 @@ use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::memory::Memory;
 use crate::queue::Key;
+use crate::shared_reads::SharedReads;
 use crate::undo::UndoDisk;
 use crate::volumes::Volumes;
 use raft_kv_consensus::Durable;
@@ -22,6 +23,10 @@ use std::time::Duration;
 /// limit during a long pause.
 const INBOX_MAX: usize = 10_000;
 
+/// The highest cluster version of a build that has yet to be upgraded. It lacks all that the log
+/// has gained since release 0.4, but knows the newer messages between nodes.
+pub(crate) const OLD_BUILD_VERSION: u32 = 4;
+
 /// A time in which the reads of a node's files hang or fail, although the files are intact.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadOutage {
@@ -30,6 +35,19 @@ pub(crate) struct ReadOutage {
     pub(crate) has_errors: bool,
     /// Whether the replica has been told of a read that is in progress.
     pub(crate) is_reported: bool,
+}
+
+/// What a node does in one turn of its driver.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Turn {
+    /// How many inputs it steps.
+    pub(crate) count: usize,
+    /// Whether its timer follows them.
+    pub(crate) wake: bool,
+    /// Whether to fail instead of passing it an input that would trigger an assertion.
+    pub(crate) guard: bool,
+    /// Whether the small reads among them share barriers.
+    pub(crate) shares_reads: bool,
 }
 
 /// A simulated node, which may be up or down.
@@ -92,6 +110,7 @@ pub struct Node {
     /// Number of times the node has started.
     pub(crate) starts: u64,
     pub(crate) memory: Memory,
+    pub(crate) shared_reads: SharedReads,
     /// Inputs not yet processed.
     inbox: Vec<Input>,
     /// The snapshot that the replica has yet to load.
@@ -143,6 +162,7 @@ impl Node {
             slow_sync: None,
             starts: 0,
             memory: Memory::new(None, |_| false),
+            shared_reads: SharedReads::default(),
             inbox: Vec::new(),
             loading: None,
             spools: BTreeMap::new(),
@@ -273,17 +293,19 @@ impl Node {
         self.inbox.len()
     }
 
-    /// Steps the replica with the first `count` inputs, then with a timer input if `wake` is set.
-    /// With `guard`, fails instead of passing it an input that would trigger an assertion.
-    pub(crate) fn work(&mut self, now: Instant, count: usize, wake: bool, guard: bool) -> Check {
+    /// Steps the replica with some of its inputs.
+    pub(crate) fn work(&mut self, now: Instant, turn: Turn) -> Check {
+        let Turn { count, wake, guard, shares_reads } = turn;
         let Some(replica) = &mut self.replica else { return Ok(()) };
         let now = self.clock.read(now);
         for input in self.inbox.drain(..count) {
             if guard {
                 check_assertions(replica.raft(), &input)?;
             }
-            replica.step(now, input);
+            let input = if shares_reads { self.shared_reads.select(input) } else { Some(input) };
+            input.into_iter().for_each(|input| replica.step(now, input));
         }
+        self.shared_reads.start_barriers().into_iter().for_each(|it| replica.step(now, it));
         if wake {
             replica.step(now, Input::Wake);
         }
@@ -307,6 +329,7 @@ impl Node {
         self.spools.clear();
         self.spooled_at = None;
         self.paused = None;
+        self.shared_reads = SharedReads::default();
         self.inbox.clear();
     }
 

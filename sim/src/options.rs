@@ -53,8 +53,9 @@ pub struct Options {
     /// Probability that a node processes only some of its queued inputs.
     pub partial_batch_ppm: u32,
     /// Does what the core leaves optional and the native driver does. It issues writes and messages
-    /// before it applies committed entries, replays its log while it loads its state, shortens the
-    /// first election timeout after a restart, and lengthens that of a node that would bootstrap.
+    /// before it applies committed entries, lets some reads share barriers, replays its log while
+    /// it loads its state, shortens the first election timeout after a restart, and lengthens that
+    /// of a node that would bootstrap.
     pub native_fast_paths: bool,
     /// Whether nodes are told that a peer has crashed, and sometimes falsely.
     pub reports_crashes: bool,

@@ -319,6 +319,7 @@ points! {
     TxnResultFromHistory 10: "a transaction's result was derived after later revisions",
     LeaseExpired 5: "a lease expired",
     LeaseExpiredAfterFailover 10: "a lease expired under a later leader than that of its renewal",
+    RenewalsSharedEntry 25: "the renewals of several requests shared an entry",
     LeasesRenewedTogether 50: "one entry renewed leases that differed, or some that were missing",
     LeaseRenewedAfterFailover 10: "a lease was renewed under a later leader",
     LeaseOutlivedOutage 10: "a lease was renewed after an outage had outlasted its time to live",
@@ -415,9 +416,16 @@ points! {
     WatchRevoked 20: "a running watch ended because its creator lost the permission",
     SnapshotWithAuth 20: "an installed snapshot had authentication on",
 
+    // Batches.
+    WritesSharedEntry 6: "several writes shared an entry",
+    WriteFailedInBatch 30: "a write failed, and a later one of its entry succeeded",
+    ReadsSharedView 15: "several reads were answered from one view",
+    SharedReadDeferred 10: "a view could not answer a read, which returned to the replica",
+
     // Archives and upgrades.
     ReplayedToRevision 50: "the replay of an archive stopped at a revision",
     ReplayedToTime 50: "the replay of an archive stopped at a time",
+    ReplayedIntoEntry 1000: "the replay of an archive stopped within an entry",
     ReplayedToAuthChange 200: "the replay of an archive stopped before a change to users",
     ReplayHashCompared 50: "the replay of an archive passed a confirmed hash",
     UpgradeFinalized 20: "an upgrade was finalized",

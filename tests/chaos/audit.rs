@@ -212,10 +212,10 @@ fn read_store_from_disk(
             break;
         }
         if let Payload::Command(bytes) = entry.payload {
-            let command = Command::decode(&bytes)
+            let commands = Command::decode_all(&bytes)
                 .ok_or_else(|| format!("entry {last} of node {id} is unreadable"))?;
             // A command may fail, for example on its condition. That is a normal result.
-            let _ = store.apply(last, entry.time, &command);
+            commands.iter().for_each(|command| _ = store.apply(last, entry.time, command));
         }
     }
     if last >= commit {

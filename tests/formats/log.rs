@@ -9,7 +9,10 @@ use crate::{flip_every_bit, golden, hex};
 use raft_kv_log::wal::{
     DiskWrite, Op, Owner, ReplayError, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, replay,
 };
-use raft_kv_protocol::id::Index;
+use raft_kv_protocol::api::{Batch, Batched, Caller, Command, Condition, Session, Write};
+use raft_kv_protocol::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use raft_kv_protocol::time::UnixTime;
+use raft_kv_store::Store;
 
 /// The size of a segment header.
 pub(crate) const HEADER: usize = SEGMENT_HEADER_BYTES as usize;
@@ -36,6 +39,26 @@ fn segments_and_records_match_the_golden_file() {
     let (number, offset, bytes) = record(&marker);
     samples.push((format!("mark in segment {number} at {offset}"), hex(bytes)));
     golden("log.golden", &samples);
+}
+
+#[test]
+fn batch_matches_the_golden_file_and_survives_every_flipped_bit() {
+    let session = Session { client: ClientId(7), opened: Index(1), sequence: Sequence(300) };
+    let user = Caller::User { name: "ann".into(), password_revision: None };
+    let commands = [
+        Command::new(Some(session), Write::set("a".into(), "1".into(), Condition::Any)),
+        Command::of(user, None, Write::delete("b".into(), Condition::Revision(Revision(3)))),
+        Command::new(None, Write::KeepAlive { id: LeaseId(5) }),
+    ]
+    .map(|command| Command { time: UnixTime(1 << 50), ..command });
+    let batched = |command: Command| Batched { digest: Store::digest_of(&command.write), command };
+    let bytes = Batch::encode(&commands.clone().map(batched), &mut Vec::new());
+    golden("batch.golden", &[("a put, a delete and a renewal".to_owned(), hex(&bytes))]);
+    assert_eq!(Command::decode_all(&bytes), Some(commands.to_vec()));
+    flip_every_bit(&bytes, |_, changed| {
+        let decoded = Command::decode_all(&changed.to_vec().into());
+        assert!(decoded.is_none_or(|commands| !commands.is_empty()));
+    });
 }
 
 #[test]

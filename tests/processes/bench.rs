@@ -1,10 +1,11 @@
 //! `raft-cli bench`: the reported operations really reached the cluster.
 
 use crate::harness::{Cluster, CommandOutput, cli_command, wait_until};
+use crate::http::call_json;
 use std::thread::{self, JoinHandle};
 
 #[test]
-fn reported_puts_are_in_the_log() {
+fn reported_puts_are_in_the_store() {
     let cluster = Cluster::start();
     let load =
         ["bench", "put", "--clients", "20", "--keys", "50", "--value-bytes", "7", "--seconds", "1"];
@@ -13,8 +14,9 @@ fn reported_puts_are_in_the_log() {
     assert!(operations > 0 && report["failed"] == serde_json::json!({}), "{report}");
     assert_eq!((&report["clients"], &report["connections"]), (&20.into(), &2.into()));
     assert!(report["latency_us"]["p50"].as_u64() > Some(0), "{report}");
-    // The log also holds the warm-up's writes, which the report excludes.
-    assert!(cluster.report()["commit_index"].as_u64().unwrap() > operations);
+    // The store also has the warm-up's writes, which the report excludes.
+    let status = call_json(cluster.address(cluster.leader()), "GET /v1/status", "");
+    assert!(status["store"]["revision"].as_u64().unwrap() > operations);
     let keys = cluster.cli(["list", "--keys-only"]);
     assert!(keys.stdout.lines().all(|key| key.starts_with("bench/00000000")), "{keys:?}");
     let some = cluster.cli(["--raw", "get", keys.stdout.lines().next().unwrap()]);

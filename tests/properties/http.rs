@@ -12,8 +12,8 @@ use raft_kv_replica::fencing::Fence;
 use raft_kv_replica::startup::{Directory, Flags};
 use raft_kv_replica::{Config, Input};
 use raft_kv_server::testing::{
-    Api, Clock, Identity, Inbound, Inbox, Listener, Metrics, Origin, Responder, Server, Settings,
-    THREAD_NAME,
+    Api, Clock, Identity, Inbox, Inputs, Listener, Metrics, Origin, Responder, Server, Settings,
+    Submitted, THREAD_NAME,
 };
 use raft_kv_server::{NodeOptions, Page, Port, Traffic};
 use raft_kv_store::fair::Flow;
@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 use std::{panic, thread};
+use tokio::time::timeout;
 
 /// The node's advertised address, independent of the port it listens on.
 const ADDRESS: &str = "localhost:8001";
@@ -225,13 +226,13 @@ fn run(started: &mpsc::Sender<u16>) {
         let _server = Server::start(&api, &mut listening).expect("the listener starts");
         started.send(port).expect("the test waits");
         loop {
-            drive(&mut inbound.clients).await;
+            drive(&mut inbound).await;
         }
     });
 }
 
 /// Passes the requests to a new replica, whose writes are durable immediately.
-async fn drive(inbound: &mut tokio::sync::mpsc::UnboundedReceiver<Inbound>) {
+async fn drive(inbound: &mut Inputs) {
     let id = NodeId(1);
     let member = Member { id, address: ADDRESS.to_owned(), incarnation: Incarnation(1) };
     let mut testbed = Testbed::<()>::default();
@@ -253,13 +254,17 @@ async fn drive(inbound: &mut tokio::sync::mpsc::UnboundedReceiver<Inbound>) {
                 break;
             }
         }
-        if let Some(Inbound::Client(caller, requests)) = inbound.recv().await {
-            for (number, (request, responder)) in (0..).zip(requests) {
-                let ticket = Ticket(next << 32 | number);
-                pending.insert(ticket, responder);
-                let caller = caller.clone();
-                testbed.step(id, Input::Client { ticket, flow: Flow::default(), caller, request });
+        let batch = loop {
+            match inbound.take_requests() {
+                Some(batch) => break batch,
+                // A batch may be due a moment after its first request.
+                None => _ = timeout(Duration::from_millis(1), inbound.wait(&mut Vec::new())).await,
             }
+        };
+        for (number, Submitted { caller, request, responder }) in (0..).zip(batch.into_requests()) {
+            let ticket = Ticket(next << 32 | number);
+            pending.insert(ticket, responder);
+            testbed.step(id, Input::Client { ticket, flow: Flow::default(), caller, request });
         }
     }
 }

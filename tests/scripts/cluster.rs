@@ -273,9 +273,9 @@ impl Cluster {
         let is_transfer = matches!(request, Request::Transfer { .. });
         let caller = if is_transfer { Caller::Node } else { Caller::Anonymous };
         if is_call {
-            return self.step(id, Input::Call { ticket, flow, caller, request });
+            return self.step(id, Input::Call { ticket, flow, caller, request: request.into() });
         }
-        self.step(id, Input::Client { ticket, flow, caller, request })
+        self.step(id, Input::Client { ticket, flow, caller, request: request.into() })
     }
 
     /// Acknowledges everything that a node has sent on a watch stream.
@@ -332,6 +332,7 @@ impl Cluster {
                 upkeep: _,
                 availability: _,
                 needs_token_key: _,
+                views: _,
                 stop: _,
             } = self.replica(id)?.effects_within(now, &mut memory);
             self.memory = memory;

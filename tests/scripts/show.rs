@@ -103,8 +103,11 @@ fn entry(id: EntryId, entry: &Entry) -> String {
     match &entry.payload {
         Payload::Noop => format!("{id} noop"),
         Payload::Configuration(configuration) => format!("{id} {configuration}"),
-        Payload::Command(bytes) => match Command::decode(bytes) {
-            Some(command) => format!("{id} {}", change(&command.write)),
+        Payload::Command(bytes) => match Command::decode_all(bytes) {
+            Some(commands) => {
+                let changes = Vec::from_iter(commands.iter().map(|command| change(&command.write)));
+                format!("{id} {}", changes.join(" + "))
+            }
             None => format!("{id} unreadable"),
         },
     }

@@ -65,7 +65,12 @@ impl Cluster {
             let Ok(Frame::Request { request, .. }) = Frame::decode(frame) else { continue };
             let ticket = self.next_ticket();
             let flow = Flow::default();
-            self.step_leader(Input::Client { ticket, flow, caller: Caller::Anonymous, request });
+            self.step_leader(Input::Client {
+                ticket,
+                flow,
+                caller: Caller::Anonymous,
+                request: request.into(),
+            });
         }
         self.wait_for_responses(frames.len());
         let mut succeeded = 0;
@@ -86,7 +91,12 @@ impl Cluster {
         for request in requests {
             let ticket = self.next_ticket();
             let flow = Flow::default();
-            self.step_leader(Input::Call { ticket, flow, caller: Caller::Anonymous, request });
+            self.step_leader(Input::Call {
+                ticket,
+                flow,
+                caller: Caller::Anonymous,
+                request: request.into(),
+            });
         }
         self.wait_for_responses(count);
         self.responses.sort_by_key(|(ticket, _)| *ticket);

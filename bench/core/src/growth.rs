@@ -129,7 +129,7 @@ pub fn revocation(scale: Scale) -> u64 {
     let (mut watchers, limits, out) = (Watchers::default(), Limits::default(), &mut Vec::new());
     for number in 0..scale.of(USERS) {
         let (role, keys) = (Name::from(number.to_string()), KeyRange::Prefix(key(number)));
-        let permission = Permission { access: Access::Read, keys: keys.clone() };
+        let permission = Permission { access: Access::Read, keys };
         node.write(Write::Auth(AuthChange::AddRole { role: role.clone() }));
         node.write(Write::Auth(AuthChange::GrantPermission { role: role.clone(), permission }));
         node.write(Write::Auth(AuthChange::GrantRole { user: users[1].clone(), role }));

@@ -8,7 +8,7 @@ use raft_kv_protocol::request::{Consistency, Request};
 use raft_kv_protocol::wire::Frame;
 
 /// Requests per batch.
-const CLIENTS: u64 = 64;
+const CLIENTS: u64 = 256;
 
 /// Number of distinct keys.
 const KEYS: u64 = 10_000;
@@ -17,7 +17,7 @@ const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
 
 /// How many batches are measured.
-const ROUNDS: u64 = 200;
+const ROUNDS: u64 = 50;
 
 /// A kind of small requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ mod header;
 
 pub use header::BackupHeader;
 
-use crate::wal::{ReplayError, Snapshot, command_of};
+use crate::wal::{ReplayError, Snapshot, commands_of};
 use raft_kv_consensus::{Entry, Payload};
 use raft_kv_protocol::api::{ChangePage, ChangeQuery, Command, Moment, Point, Segment, Write};
 use raft_kv_protocol::binary;
@@ -46,7 +46,7 @@ impl Snapshot {
 /// Whether any entry of `segment` changes what a restore brings back, apart from the keys. Ticks
 /// and renewals do not, because a restore renews all leases.
 pub fn changes_leases_or_users(segment: &Segment) -> bool {
-    let commands = segment.entries.iter().filter_map(|entry| command_of(entry).ok().flatten());
+    let commands = segment.entries.iter().flat_map(|entry| commands_of(entry).unwrap_or_default());
     commands.map(|command| command.write).any(|it| {
         matches!(
             it,
@@ -130,17 +130,18 @@ impl Replay {
         if self.stop.is_some() {
             return Ok(());
         }
-        let command = command_of(entry)?;
-        self.stop = command.as_ref().and_then(|command| self.stop_at(entry.time, command));
+        let commands = commands_of(entry)?;
+        self.stop = self.stop_at(entry.time, &commands);
         if self.stop.is_none() {
             self.pinned = self.state.store.revision();
-            self.state.advance(entry, command.as_ref()).map_err(ReplayError::Value)?;
+            self.state.advance(entry, &commands).map_err(ReplayError::Value)?;
             self.state.collect_garbage(self.pinned);
         }
         Ok(())
     }
 
-    fn stop_at(&mut self, cluster_time: ClusterTime, command: &Command) -> Option<Stop> {
+    fn stop_at(&mut self, cluster_time: ClusterTime, commands: &[Command]) -> Option<Stop> {
+        let command = commands.first()?;
         let Snapshot { meta, store } = &mut self.state;
         let time = store.wall_time_after(command);
         if time > self.time_max {
@@ -149,15 +150,10 @@ impl Replay {
         let is_beyond = match command.write {
             Write::Auth(_) => time > self.time_max,
             Write::Tick => store.cut_tick(cluster_time, command, self.revision_max),
-            Write::Txn(_) | Write::Revoke { .. } | Write::RevokeOwned(_) | Write::Purge
-                if store.revision() >= self.revision_max =>
-            {
-                let mut trial = store.clone();
-                // Corruption leaves the revision as it is, and fails the entry itself.
-                let _ = trial.try_apply(meta.last.index.next(), cluster_time, command);
-                trial.revision() > self.revision_max
+            _ => {
+                commands.iter().any(|command| may_add_revision(&command.write))
+                    && cut(store, meta.last.index.next(), cluster_time, commands, self.revision_max)
             }
-            _ => false,
         };
         is_beyond.then_some(Stop { time, is_auth_change: matches!(command.write, Write::Auth(_)) })
     }
@@ -204,6 +200,39 @@ impl Replay {
         self.state.collect_garbage(Revision(u64::MAX));
         self.state
     }
+}
+
+fn may_add_revision(write: &Write) -> bool {
+    matches!(write, Write::Txn(_) | Write::Revoke { .. } | Write::RevokeOwned(_) | Write::Purge)
+}
+
+/// Whether the `commands` of the entry at `index` take `store` beyond `revision_max`. If so, this
+/// applies those that lead up to that revision.
+fn cut(
+    store: &mut Store,
+    index: Index,
+    time: ClusterTime,
+    commands: &[Command],
+    revision_max: Revision,
+) -> bool {
+    if store.revision().0.saturating_add(commands.len() as u64) <= revision_max.0 {
+        return false;
+    }
+    let mut trial = store.clone();
+    let mut reached = None;
+    for command in commands {
+        let before = trial.revision();
+        // Corruption leaves the revision as it is, and fails the entry itself.
+        let _ = trial.try_apply(index, time, command);
+        if trial.revision() > revision_max {
+            reached.into_iter().for_each(|reached| *store = reached);
+            return true;
+        }
+        if before < revision_max && trial.revision() == revision_max {
+            reached = Some(trial.clone());
+        }
+    }
+    false
 }
 
 #[cfg(test)]

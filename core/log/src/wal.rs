@@ -37,7 +37,7 @@ mod writer;
 
 pub use index::{LogIndex, LogRange, LogRetention, Run};
 pub use rebuild::Rebuild;
-pub use rebuild::command_of;
+pub use rebuild::commands_of;
 pub use replay::{Replay, ReplayError, Replayed, replay};
 pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 pub use tail::Tail;

@@ -17,6 +17,7 @@
 mod alarm;
 mod auth;
 mod backups;
+mod batch;
 mod changes;
 mod command;
 mod condition;
@@ -37,6 +38,7 @@ pub use auth::{
     Permission, ROOT, Secret,
 };
 pub use backups::{BackupRecord, Backups, Bump};
+pub use batch::{BATCH_VERSION, Batch, Batched, Packed};
 pub use changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 pub use command::{
     CLUSTER_VERSION_MAX, Command, KeyHistory, LeaseList, Outcome, Read, Session, Settings,

@@ -16,6 +16,15 @@ pub fn encode(prefix: &[u8], value: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
+/// Like [`encode`], but takes one pass over a value that turns out to be short.
+pub fn encode_short(first: u8, value: &impl Serialize) -> Vec<u8> {
+    let mut buffer = [first; 512];
+    match postcard::to_slice(value, &mut buffer[1..]).map(|bytes| bytes.len()) {
+        Ok(length) => buffer[..=length].to_vec(),
+        Err(_) => encode(&[first], value),
+    }
+}
+
 /// Appends the encoding of `value` to `bytes`.
 pub fn append(value: &impl Serialize, bytes: &mut Vec<u8>) {
     postcard::serialize_with_flavor(value, Appender(bytes)).expect("encoding is infallible");

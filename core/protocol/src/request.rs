@@ -490,20 +490,14 @@ impl Request {
     /// and [`Read::validate`].
     pub fn validate(&self, limits: &Limits) -> Result<(), Error> {
         match self {
-            Self::Write { write: Write::Txn(txn), .. }
-            | Self::Read { read: Read::Txn(txn), .. }
-                if txn.length() > limits.txn_ops_max =>
-            {
+            Self::Write { write: Write::Txn(txn), .. } if txn.length() > limits.txn_ops_max => {
                 Err(Error::TooManyOperations)
             }
             Self::Write { write, .. } => {
                 write.validate()?;
                 Error::check_size(limits.request_bytes_max, write.size())
             }
-            Self::Read { read, .. } => {
-                read.validate()?;
-                Error::check_size(limits.request_bytes_max, read.size())
-            }
+            Self::Read { read, .. } => read.validate_within(limits),
             Self::Change {
                 change:
                     Change::Add { member: Member { address, .. }, .. }

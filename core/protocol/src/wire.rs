@@ -405,7 +405,7 @@ impl Frame {
 
     /// Encodes the frame as a binary message.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = binary::encode(&[self.version()], self);
+        let mut bytes = binary::encode_short(self.version(), self);
         if let Some(undo) = self.undo_status() {
             binary::append(undo, &mut bytes);
         }

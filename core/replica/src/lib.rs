@@ -30,7 +30,7 @@
 //!
 //! let request = Request::from(Write::set("city".into(), "Oslo".into(), Condition::Any));
 //! let (ticket, flow, caller) = (Ticket(1), Default::default(), Caller::Anonymous);
-//! replica.step(now, Input::Call { ticket, flow, caller, request });
+//! replica.step(now, Input::Call { ticket, flow, caller, request: request.into() });
 //! let response = loop {
 //!     let mut effects = replica.effects();
 //!     if let Some((_, response)) = effects.reply.pop() {
@@ -89,6 +89,8 @@
 //!     [report](storage::StorageInput) each checkpoint and the space on the disk.
 //! 13. Step `Input::Skipped` and `Input::Recalled` at startup, and store each [`Effects::recall`].
 //!     Without the latter, a node cannot tell that a majority has lost committed entries.
+//! 14. A busy driver should turn requests into [`Checked`] ones on other threads, and let small
+//!     reads share an [`Input::Barrier`]. It must [release](ReadView::release) each view.
 //!
 //! The other methods of a replica only report its state, for status pages, metrics and checks.
 //!
@@ -112,8 +114,8 @@ pub mod startup;
 
 pub use collector::Collector;
 pub use replica::{
-    Availability, ClockMessage, Config, Dropped, Effects, Envelope, Fetch, Fetched, Freshness,
-    Input, Job, JobKind, JobResult, Leadership, LogRead, LogUpkeep, LoginSetup, PeerBody,
-    QuotaMessage, Recall, Replica, SpeedMessage, StateCheckId, StateCheckMessage, Stop, Testimony,
-    storage,
+    Availability, Checked, ClockMessage, Config, Dropped, Effects, Envelope, Fetch, Fetched,
+    Freshness, Input, Job, JobKind, JobResult, Leadership, LogRead, LogUpkeep, LoginSetup,
+    Overview, PeerBody, QuotaMessage, ReadView, Recall, Replica, SpeedMessage, StateCheckId,
+    StateCheckMessage, Stop, Testimony, Viewed, storage,
 };

@@ -170,6 +170,7 @@ impl fmt::Display for Failure {
 
 /// What the driver of [`Links`] must do or may report, in this order.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "nearly every output is a step")]
 pub enum Output {
     /// Open a connection to this `host:port`, and verify the host's certificate. Report a failure
     /// with [`Links::closed`].

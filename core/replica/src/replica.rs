@@ -21,32 +21,41 @@ mod duties;
 mod freshness;
 mod histories;
 mod memory;
+mod proposing;
 mod requests;
 mod responses;
 mod snapshots;
 mod status;
 
 // The parts.
+mod administration;
 mod admission;
 mod authentication;
 mod availability;
+mod barriers;
 mod calls;
+mod checked;
 mod clocks;
 mod config;
 mod excerpt;
 mod fetches;
+mod forwards;
 mod garbage;
 mod inquiries;
 mod jobs;
 mod log_reads;
 mod maintenance;
 mod message;
-mod pending;
 mod profile;
+mod proposals;
 mod queries;
 mod quota;
+mod read_view;
+mod records;
 mod remainders;
+mod renewal_rounds;
 mod renewals;
+mod replica_counts;
 mod speed_check;
 mod state;
 mod state_check;
@@ -61,6 +70,7 @@ mod tests;
 
 pub use authentication::LoginSetup;
 pub use availability::Availability;
+pub use checked::Checked;
 pub use clocks::ClockMessage;
 pub use config::Config;
 pub use effects::{Dropped, Effects, LogUpkeep, Stop};
@@ -71,25 +81,33 @@ pub use input::Input;
 pub use jobs::{Job, JobKind, JobResult};
 pub use message::{Envelope, PeerBody};
 pub use quota::QuotaMessage;
+pub use read_view::{ReadView, Viewed};
 pub use speed_check::SpeedMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
+pub use status::Overview;
 pub use witness::{Leadership, Testimony};
 
+use crate::replica::administration::Administration;
 use crate::replica::authentication::Authentication;
 use crate::replica::availability::AvailabilityTracker;
+use crate::replica::barriers::Barriers;
 use crate::replica::calls::{Attempt, Calls};
 use crate::replica::clocks::Clocks;
 use crate::replica::directives::Directives;
 use crate::replica::fetches::Spools;
+use crate::replica::forwards::Forwards;
 use crate::replica::garbage::Garbage;
 use crate::replica::inquiries::Inquiries;
 use crate::replica::jobs::Work;
 use crate::replica::log_reads::PageEnds;
 use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
-use crate::replica::pending::{Origin, Pending};
 use crate::replica::profile::Publisher;
+use crate::replica::proposals::Proposals;
 use crate::replica::queries::Queries;
 use crate::replica::quota::Quotas;
+use crate::replica::records::{Origin, Records, RequestId};
+use crate::replica::renewal_rounds::RenewalRounds;
+use crate::replica::replica_counts::ReplicaCounts;
 use crate::replica::snapshots::Snapshots;
 use crate::replica::speed_check::SpeedCheck;
 use crate::replica::state::State;
@@ -103,7 +121,6 @@ use raft_kv_consensus::{
     self as raft, Durable, Hint, Output, Raft, RestoreError, SnapshotWrite, WriteBatch,
 };
 use raft_kv_log::wal::DiskWrite;
-use raft_kv_protocol::api::Write;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{NodeId, Ticket};
 use raft_kv_protocol::time::Instant;
@@ -120,9 +137,16 @@ pub struct Replica {
     clocks: Clocks,
     /// The work of applying and responding since `effects` last began.
     work: Work,
+    records: Records,
     calls: Calls,
-    queries: Queries,
     writes: Writes,
+    proposals: Proposals,
+    renewal_rounds: RenewalRounds,
+    replica_counts: ReplicaCounts,
+    forwards: Forwards,
+    barriers: Barriers,
+    queries: Queries,
+    administration: Administration,
     inquiries: Inquiries,
     tracker: AvailabilityTracker,
     speed_check: SpeedCheck,
@@ -141,7 +165,6 @@ pub struct Replica {
     snapshots: Snapshots,
     spools: Spools,
     page_ends: PageEnds,
-    pending: Pending,
     directives: Directives,
     /// Whether the last [`Input::Idle`] has left work undone.
     is_defragmenting: bool,
@@ -180,6 +203,12 @@ impl Replica {
             },
             clocks: Clocks::default(),
             work: Work::default(),
+            records: Records::default(),
+            proposals: Proposals::default(),
+            renewal_rounds: RenewalRounds::default(),
+            replica_counts: ReplicaCounts::default(),
+            barriers: Barriers::default(),
+            administration: Administration::default(),
             queries: Queries::default(),
             writes: Writes::default(),
             inquiries: Inquiries::default(),
@@ -198,7 +227,7 @@ impl Replica {
             snapshots: Snapshots::default(),
             spools: Spools::default(),
             page_ends: PageEnds::default(),
-            pending: Pending::new(Ticket(rng.next_u64() >> 1)),
+            forwards: Forwards::new(Ticket(rng.next_u64() >> 1)),
             calls: Calls::new(rng.next_u64()),
             directives: Directives::default(),
             is_defragmenting: false,
@@ -223,29 +252,27 @@ impl Replica {
                 self.storage.backfill.on_linked(node);
                 self.clocks.on_linked(node);
                 // Their withdrawals may have been lost with the old link, or with the old process.
-                for origin in self.writes.take_forwards(node) {
-                    self.respond(origin, Err(admission::OVERLOADED));
+                for id in self.writes.take_forwards(node) {
+                    self.respond_to(id, Err(admission::OVERLOADED));
                 }
                 if self.state.raft.leader() == Some(node)
-                    && let Some(inquiry) = self.inquiries.inquire(&self.state, &self.pending, true)
+                    && let Some(inquiry) = self.inquiries.inquire(&self.state, &self.forwards, true)
                 {
                     self.send(node, inquiry);
                 }
             }
             Input::PeerBusy(node, incarnation) => self.hint(Hint::PeerBusy(node, incarnation)),
-            Input::Forwarding(ticket) => {
-                let until = self.state.now + self.state.config.timing.request_timeout;
-                if let Some(ticket) = self.pending.wait_for_transfer(ticket, until) {
-                    self.calls.wait_for_transfer(ticket, until);
-                }
-            }
+            Input::Forwarding(ticket) => self.wait_for_transfer(ticket),
             Input::Outpaced(node) => self.hint(Hint::Outpaced(node)),
-            Input::Client { ticket, flow, caller, request } => {
-                self.accept(Attempt { ticket, flow, caller, request }, Calls::once);
+            Input::Client { ticket, flow, caller, request: checked } => {
+                let origin = Origin::new(ticket.into(), flow);
+                self.accept(Attempt { origin, caller, checked }, false);
             }
-            Input::Call { ticket, flow, caller, request } => {
-                self.accept(Attempt { ticket, flow, caller, request }, Calls::start);
+            Input::Call { ticket, flow, caller, request: checked } => {
+                let origin = Origin::new(ticket.into(), flow);
+                self.accept(Attempt { origin, caller, checked }, true);
             }
+            Input::Barrier { ticket, is_call } => self.accept_barrier(ticket, is_call),
             Input::Release(ticket) => self.release(ticket),
             Input::Room { holder: Holder::Reply(ticket), result } => {
                 self.on_room_for_reply(ticket, result);
@@ -377,11 +404,10 @@ impl Replica {
         // 6. Serve the reads that this output confirms. Nothing may be passed to Raft any more,
         //    because it would wait for the next call.
         self.serve_reads();
-        for count in self.pending.finish_counts(&self.state) {
-            self.complete_write(count.origin, count.applied, Write::Txn(count.txn));
-        }
+        self.complete_counts();
         self.serve_queries(accounts);
-        self.page_ends.release(|ticket| self.queries.contains(ticket));
+        self.page_ends.release(|ticket| queries::is_deferred(&self.records, ticket));
+        self.records.shrink();
         self.release_snapshot();
         self.direct_driver();
         self.take_effects()
@@ -399,7 +425,7 @@ impl Replica {
             || self.watchers.has_work(&self.state.store)
             || self.has_garbage()
             || self.exceeds_cache()
-            || self.pending.has_confirmed_forward(self.state.applied.index)
+            || self.forwards.has_confirmed(self.state.applied.index)
             || self.spools.has_work()
             || self.queries.has_work();
         if has_work && !self.state.raft.inspect().is_loading() && !self.is_diverged() {
@@ -408,9 +434,17 @@ impl Replica {
         if self.storage.has_ready_write() || self.is_defragmenting {
             return self.state.now;
         }
-        let inquiry = self.inquiries.deadline(&self.state, &self.pending);
-        let requests = self.pending.deadline().min(self.calls.deadline()).min(inquiry);
-        self.state.raft.deadline().min(requests).min(self.writes.deadline())
+        let deadlines = [
+            self.calls.deadline(),
+            self.writes.deadline(),
+            self.proposals.deadline(),
+            self.replica_counts.deadline(),
+            self.forwards.deadline(),
+            self.inquiries.deadline(&self.state, &self.forwards),
+            self.barriers.deadline(),
+            self.administration.deadline(),
+        ];
+        deadlines.into_iter().fold(self.state.raft.deadline(), Instant::min)
     }
 
     fn on_envelope(&mut self, envelope: Envelope) {
@@ -445,18 +479,21 @@ impl Replica {
             PeerBody::Forward { ticket, caller, request, flow, .. } => {
                 // The follower responds to its client once it has applied the write itself.
                 self.hint(Hint::AnnounceCommits(from, self.state.now + SUBSCRIPTION));
-                self.on_request(Origin::Peer { node: from, ticket, flow }, caller, *request);
-            }
-            PeerBody::Forwarded { ticket, response } => {
-                let no_duplicates = self.state.config.no_duplicates;
-                let reply = self.pending.on_forward_response(ticket, response, no_duplicates);
-                if let Some((ticket, response)) = reply {
-                    self.reply(ticket, response);
+                let origin = Origin::new(RequestId::of_peer(from, ticket), flow);
+                // The network may have duplicated the message.
+                if self.records.get(origin.id).is_none() {
+                    self.attempt(Attempt { origin, caller, checked: (*request).into() });
                 }
             }
-            PeerBody::Withdraw { ticket } => self.writes.cancel_forward(from, ticket),
+            PeerBody::Forwarded { ticket, response } => self.on_forward_response(ticket, response),
+            PeerBody::Withdraw { ticket } => {
+                let id = RequestId::of_peer(from, ticket);
+                if self.writes.cancel(id) {
+                    self.records.take(id);
+                }
+            }
             PeerBody::Inquire { tickets } => {
-                for ticket in inquiries::lost(from, tickets, &self.writes, &self.pending) {
+                for ticket in inquiries::lost(from, tickets, &self.records) {
                     let response = Err(Error::OutcomeUnknown);
                     self.send(from, PeerBody::Forwarded { ticket, response });
                 }
@@ -486,8 +523,14 @@ impl Replica {
         }
     }
 
-    /// Converts Raft's output into effects.
+    /// Hands Raft the batch and the barrier that have formed, and converts its output into effects.
     fn take_output(&mut self) {
+        if self.proposals.is_due(&self.state) {
+            self.propose_batch();
+        }
+        if let Some(token) = self.barriers.close(&self.state) {
+            self.state.raft.read(self.state.now, token).expect("the leader is known");
+        }
         self.follow_history();
         let new = self.state.raft.output().and_then(|output| self.on_output(output));
         self.effects.write = self.storage.next_write(&self.state, new);
@@ -520,7 +563,7 @@ impl Replica {
         for envelope in messages {
             self.send(envelope.to, PeerBody::Raft(envelope.message));
         }
-        self.pending.confirm_reads(reads);
+        self.barriers.confirm(reads);
         self.effects.events.extend(events);
         self.effects.dropped.extend((!compacted.is_empty()).then_some(Dropped::Entries(compacted)));
         write.map(|batch| self.disk_write(batch))

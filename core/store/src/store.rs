@@ -25,6 +25,7 @@
 //! | [`footprint`], `usage` | What the store takes; what the keys under a prefix take |
 //! | [`capacity`], `quota`, `alarm` | The limits on that, and the alarms that stop writes |
 //! | `references` | Finds the versions that refer to large values |
+//! | `replaced` | Drops the values from the cache that only the history has |
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
 //! | `jump` | The first revision of a restored cluster |
 //! | `erasure` | Erasing the old values of some keys |
@@ -55,6 +56,7 @@ mod quota;
 mod read;
 #[doc(hidden)]
 pub mod references;
+mod replaced;
 mod reply;
 pub mod restore;
 pub mod session;
@@ -79,12 +81,13 @@ use crate::store::journal::Journal;
 use crate::store::jump::Jump;
 use crate::store::lease::Leases;
 use crate::store::mvcc::Mvcc;
+use crate::store::replaced::Sweep;
 use crate::store::session::Sessions;
 use crate::store::stamp::Stamps;
 use crate::values::Values;
 use raft_kv_protocol::api::{Alarm, Backups, Settings};
 use raft_kv_protocol::config::Limits;
-use raft_kv_protocol::id::{Incarnation, Index, Revision};
+use raft_kv_protocol::id::{Incarnation, Index, LeaseId, Revision};
 use raft_kv_protocol::time::{ClusterTime, UnixTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -122,6 +125,7 @@ pub struct Store {
     jump: Option<Jump>,
     /// Local to this node, like garbage.
     history_notes: HistoryNotes,
+    sweep: Sweep,
 }
 
 /// The two limits that a leader replicates, in bytes.
@@ -167,6 +171,17 @@ struct HistoryNotes {
     largest_growth: (u64, Revision),
 }
 
+/// Passes the `keys` that are worth it to `prefetch`, as many at a time as it takes.
+#[inline]
+fn in_groups<'a>(keys: impl Iterator<Item = &'a [u8]>, mut prefetch: impl FnMut(&[&[u8]])) {
+    // No budget covers this, and a long key costs more to compare than a cache miss.
+    let mut keys = keys.filter(|key| key.len() < BYTES_PER_UNIT);
+    let mut group: [&[u8]; Store::PREFETCH_BATCH] = Default::default();
+    while let len @ 1.. = group.iter_mut().zip(&mut keys).map(|(at, key)| *at = key).count() {
+        prefetch(&group[..len]);
+    }
+}
+
 /// Maintenance.
 impl Store {
     /// A running total of the puts that this store has applied. Only the difference between two
@@ -176,16 +191,26 @@ impl Store {
     }
 
     /// How many keys [`Store::prefetch`] should get at a time.
-    pub const PREFETCH_BATCH: usize = 16;
+    pub const PREFETCH_BATCH: usize = mvcc::PREFETCH_LEN;
 
-    /// Loads keys that are about to be read or written into the CPU cache. In a large store, a
-    /// lookup otherwise spends most of its time on one cache miss after another.
+    /// Loads keys that are about to be read into the CPU cache. In a large store, a lookup
+    /// otherwise spends most of its time on one cache miss after another.
     pub fn prefetch<'a>(&self, limits: &Limits, keys: impl Iterator<Item = &'a [u8]>) {
-        if self.len() < limits.prefetch_keys_min {
-            return;
+        if self.len() >= limits.prefetch_keys_min {
+            in_groups(keys, |group| _ = self.mvcc.prefetch(group));
         }
-        // No budget covers this, and a long key costs more to compare than a cache miss.
-        self.mvcc.prefetch(&Vec::from_iter(keys.filter(|key| key.len() < BYTES_PER_UNIT)));
+    }
+
+    /// Like [`Store::prefetch`], for keys that are about to be written in this order. Those writes
+    /// then need no search of their own.
+    pub fn prefetch_for_writes<'a>(
+        &mut self,
+        limits: &Limits,
+        keys: impl Iterator<Item = &'a [u8]>,
+    ) {
+        if self.len() >= limits.prefetch_keys_min {
+            in_groups(keys, |group| self.mvcc.prefetch_for_writes(group));
+        }
     }
 
     /// Returns the store, and leaves a placeholder without keys, leases and sessions. That keeps
@@ -271,6 +296,12 @@ impl Store {
     /// Whether there are no keys.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether a lease has less than a third of its time to live left, if the last command was
+    /// `idle` ago.
+    pub fn is_running_out(&self, id: LeaseId, idle: Duration) -> bool {
+        self.leases.is_running_out(id, idle)
     }
 
     /// The number of leases.

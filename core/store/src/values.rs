@@ -131,6 +131,7 @@ impl Values {
     }
 
     /// Takes the bytes of a new value and returns a handle to them, unless it is small.
+    #[inline(always)]
     pub(crate) fn intern(&mut self, value: Value) -> Value {
         match value {
             Value::Inline { bytes, checksum } if bytes.len() > self.limits.inline_bytes_max => {
@@ -205,6 +206,11 @@ impl Values {
     /// The memory of the values that are not in a file yet, in bytes.
     pub fn dirty_bytes(&self) -> u64 {
         self.cache.dirty_bytes()
+    }
+
+    /// The number of the first value that is not in a file yet.
+    pub(crate) fn first_dirty(&self) -> ValueId {
+        self.files.until()
     }
 
     /// A running total of the memory of new values, in bytes. Only the difference between two

@@ -23,7 +23,6 @@ pub(crate) mod server;
 pub(crate) mod standby;
 pub(crate) mod websocket;
 
-use crate::budget::slice::Turns;
 use crate::budget::{MemoryBudget, Tenant};
 use crate::driver::{self, observers::Observers};
 use crate::inbox::{CallContext, Inbox, Responder, WatchStream};
@@ -45,6 +44,7 @@ use raft_kv_protocol::error::Error;
 use raft_kv_protocol::request::{Consistency, Request, Resources, Response};
 use raft_kv_protocol::wire::client_frame_bytes_max;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// An error may quote the request, so it is cut off after this many characters. The charge of every
 /// call covers that much.
@@ -59,12 +59,14 @@ pub struct Capacity {
     pub connection_bytes: usize,
     /// The memory for their requests, replies, watches and events, in bytes.
     pub budget_bytes: usize,
+    /// The number of threads that serve them.
+    pub threads: usize,
 }
 
 impl Default for Capacity {
     /// What fits a small machine.
     fn default() -> Self {
-        Self { clients_max: 1_024, connection_bytes: 80 << 20, budget_bytes: 64 << 20 }
+        Self { clients_max: 1_024, connection_bytes: 80 << 20, budget_bytes: 64 << 20, threads: 1 }
     }
 }
 
@@ -91,8 +93,10 @@ pub struct Api {
     observers: Observers,
     backups: Backups,
     methods: Methods,
-    /// The WebSocket clients' share of the driver's thread.
-    turns: Turns,
+    /// See [`Capacity::threads`].
+    threads: usize,
+    /// The [places](websocket::placement) of WebSocket clients on the driver's thread.
+    seats: Semaphore,
 }
 
 impl Api {
@@ -120,6 +124,7 @@ impl Api {
         Self {
             auth: Authenticator::new(&settings, view.clone(), inbox.clone(), memory.clone()),
             methods,
+            threads: capacity.threads,
             budget: MemoryBudget::new(capacity.budget_bytes, memory.clone()),
             transport: Arc::new(transport),
             hosts: Arc::new(hosts),
@@ -131,7 +136,7 @@ impl Api {
             page,
             limits,
             observers: Observers::default(),
-            turns: Turns::default(),
+            seats: Semaphore::new(websocket::placement::SEATS_MAX),
             restore_orders: restore::Orders::default(),
             backups: Backups::default(),
         }

@@ -1,10 +1,10 @@
 //! The driver: the event loop around the sans-I/O replica.
 //!
 //! One task owns the replica, so it needs no lock. Each iteration steps all queued inputs and then
-//! takes the effects once. That batches log writes and messages, so throughput grows with load.
+//! takes the effects once. That batches log entries, writes and messages, so throughput grows with
+//! load. The connection threads check the requests before, and deliver the responses afterwards.
 
 mod audit;
-mod batching;
 mod clients;
 mod console;
 mod fetcher;
@@ -12,28 +12,28 @@ mod instruments;
 mod jobs;
 mod loader;
 pub(crate) mod observers;
-mod prefixes;
 mod quota_log;
+mod shared_reads;
 pub(crate) mod transcript;
 mod values;
 
 pub use console::Console;
 
 use crate::budget::{MemoryBudget, OVERLOADED};
-use crate::inbox::{INBOX_CAPACITY, Inbound, Inbox, Inputs};
+use crate::inbox::{Backlog, INBOX_CAPACITY, Inbound, Inbox, Inputs, Submitted, is_awaited};
 use crate::memory::Memory;
 use crate::memory::steps::Step;
 use crate::metrics::Metrics;
+use crate::metrics::requests::RequestKind;
 use crate::net::hosts::AllowedHosts;
 use crate::net::limits::ConnectionLimits;
 use crate::settings::Settings;
 use crate::transport::Transport;
 use crate::view::{Position, ReplicaView};
 use audit::Audit;
-use batching::Batcher;
 use clients::{Clients, is_new_work};
 use fetcher::Fetcher;
-use instruments::{Instruments, RequestKind};
+use instruments::Instruments;
 use jobs::Jobs;
 use loader::Loader;
 use observers::{Observers, PendingReport};
@@ -51,12 +51,14 @@ use raft_kv_net::password::random_bytes;
 use raft_kv_protocol::api::{AuthInfo, Secret, WatchRequest};
 use raft_kv_protocol::error::{ConfChangeError, Error, Limit};
 use raft_kv_protocol::id::{Incarnation, Revision, Ticket};
-use raft_kv_protocol::request::{Reply, Resources};
+use raft_kv_protocol::request::{Reply, Resources, Response};
+use raft_kv_protocol::time::Instant;
 use raft_kv_replica::link::Links;
 use raft_kv_replica::storage::StorageInput;
 use raft_kv_replica::{Collector, Effects, Input, LogUpkeep, LoginSetup, Replica, Stop};
 use raft_kv_store::journal::StoreFiles;
 use raft_kv_store::values::CorruptFile;
+use shared_reads::{SHARED_READS_MIN, SharedReads};
 use std::collections::BTreeMap;
 use std::future::{poll_fn, ready};
 use std::mem::replace;
@@ -124,7 +126,8 @@ pub(crate) struct Driver {
     backups: BTreeMap<Ticket, oneshot::Sender<StateClone>>,
     fetcher: Fetcher,
     next_report: PendingReport,
-    batcher: Batcher,
+    backlog: Backlog,
+    shared_reads: SharedReads,
     audit: Audit,
     clients: Clients,
 }
@@ -148,7 +151,7 @@ impl Driver {
                 timeout,
                 clock.now(),
             ),
-            clients: Clients::new(&shared, clock.now()),
+            clients: Clients::new(&shared),
             transcript: Transcript::new(&shared.settings.identity, &configuration),
             shared,
             fatal,
@@ -168,7 +171,8 @@ impl Driver {
             backups: BTreeMap::new(),
             fetcher: Fetcher::default(),
             next_report: PendingReport::default(),
-            batcher: Batcher::default(),
+            backlog: Backlog::default(),
+            shared_reads: SharedReads::default(),
             audit: Audit::default(),
         };
         driver.adopt_configuration(&configuration);
@@ -246,10 +250,12 @@ impl Driver {
             if self.fatal.check().is_err() {
                 return;
             }
+            let overview = self.replica.overview();
+            let status = overview.store;
+            self.shared.view.publish_overview(overview);
             self.execute(effects);
             if self.replica.has_complete_state() {
                 let settings = &self.shared.settings;
-                let status = self.replica.store_status();
                 self.quota_log.update(status, settings);
                 self.quota_log.update_disk(self.replica.full_disk(), settings);
                 self.values.log(status.values, self.replica.last_corruption());
@@ -261,21 +267,24 @@ impl Driver {
                 self.replica.deadline().min(self.shared.transport.inspect(Links::deadline));
             // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
             // on this thread must still get their turn.
-            if !inbound.clients.is_empty() || self.batcher.deadline() <= self.clock.now() {
+            let requests_at = inbound.requests_due_at().map(tokio::time::Instant::from_std);
+            let has_requests = !self.backlog.is_empty()
+                || requests_at.is_some_and(|at| at <= tokio::time::Instant::now());
+            if !inbound.clients.is_empty() || has_requests {
                 yield_now().await;
             }
             let wake_at = deadline
                 .min(self.shared.observers.deadline(&self.next_report))
-                .min(self.instruments.deadline())
-                .min(self.batcher.deadline());
-            timer.as_mut().reset(self.clock.timer(wake_at));
+                .min(self.instruments.deadline());
+            let wake_at = self.clock.timer(wake_at);
+            timer.as_mut().reset(requests_at.map_or(wake_at, |at| at.min(wake_at)));
             tokio::select! {
                 biased;
                 change = disk.changed() => if change.is_err() { return },
                 () = self.shared.transport.changed() => {}
                 is_open = inbound.wait(&mut batch) => if !is_open { return },
                 // Even an expired timer can take 1 ms to fire.
-                () = ready(()), if deadline.min(self.batcher.deadline()) <= self.clock.now() => {}
+                () = ready(()), if has_requests || deadline <= self.clock.now() => {}
                 () = &mut timer => {}
             }
             self.step_inputs(&mut batch, &mut inbound, &mut disk);
@@ -331,7 +340,6 @@ impl Driver {
                         .step(now, Input::SupportedVersion(peer.node, peer.cluster_version_max));
                 }
                 Inbound::Peer(input) => self.replica.step(now, input),
-                Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
                 Inbound::Room(holder, charge) => {
                     let result = charge.as_ref().map(drop).map_err(Error::clone);
                     self.replica.step(now, Input::Room { holder, result });
@@ -351,7 +359,6 @@ impl Driver {
                     self.replica.step(now, Input::Backup(self.last_ticket));
                 }
                 Inbound::Position(reply) => _ = reply.send(Position::of(&self.replica)),
-                Inbound::Prefixes(reply) => _ = reply.send(self.clients.prefixes.report(now)),
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::Storage(input) => self.replica.step(now, input.into()),
                 Inbound::Fetched(fetched) => self.replica.step(now, Input::Fetched(fetched)),
@@ -380,31 +387,45 @@ impl Driver {
         }
         if self.shared.inbox.take_abandoned() {
             let abandoned = self.clients.take_abandoned(|ticket| self.audit.must_finish(ticket));
-            for (ticket, kind) in abandoned.collect::<Vec<_>>() {
+            for (ticket, kind) in abandoned {
                 self.audit.on_response(ticket, &Err(Error::OutcomeUnknown));
                 self.instruments.on_abandoned(kind);
                 self.replica.step(now, Input::Release(ticket));
             }
         }
-        for (requests, caller) in self.batcher.take(now) {
-            let refuses_work = self.shared.memory.refuses_work();
-            for (request, responder) in requests {
-                if responder.is_abandoned() {
-                    continue;
-                }
-                if refuses_work && is_new_work(&request, &responder) {
-                    responder.send(Err(OVERLOADED), None);
-                    continue;
-                }
+        let (releases, served) = inbound.take_returned_views();
+        releases.into_iter().for_each(|release| self.replica.step(now, release.into()));
+        self.instruments.on_shared_reads(served);
+        self.step_requests(now, inbound);
+    }
+
+    /// Steps the batch of requests that is due. Its small reads share barriers, if they are many.
+    fn step_requests(&mut self, now: Instant, inbound: &Inputs) {
+        let mut batch = inbound.take_requests().unwrap_or_default();
+        let refuses_work = self.shared.memory.refuses_work();
+        for (reads, is_call) in std::mem::take(&mut batch.reads).into_iter().zip([false, true]) {
+            if reads.len() < SHARED_READS_MIN || refuses_work {
+                batch.requests.extend(reads.into_iter().map(Submitted::from));
+            } else {
                 self.last_ticket = self.last_ticket.next();
-                let ticket = self.last_ticket;
-                let kind = RequestKind::of(&request);
-                self.audit.on_request(ticket, &caller, &request);
-                self.clients.count(&request, kind, &responder);
-                self.replica.step(now, responder.input(ticket, caller.clone(), request));
-                self.instruments.on_request(kind);
-                self.clients.add_request(ticket, responder, kind);
+                self.shared_reads.add(self.last_ticket, reads);
+                self.replica.step(now, Input::Barrier { ticket: self.last_ticket, is_call });
             }
+        }
+        self.backlog.limit(&mut batch);
+        for Submitted { caller, request: checked, responder } in batch.requests {
+            let request = checked.request();
+            if responder.is_abandoned() || (refuses_work && is_new_work(request, &responder)) {
+                self.shared.inbox.on_dropped(is_awaited(request).into());
+                responder.send(Err(OVERLOADED), None);
+                continue;
+            }
+            self.last_ticket = self.last_ticket.next();
+            let ticket = self.last_ticket;
+            self.audit.on_request(ticket, &caller, request);
+            self.instruments.on_request(RequestKind::of(request));
+            let input = self.clients.add_request(ticket, caller, checked, responder);
+            self.replica.step(now, input);
         }
     }
 
@@ -433,7 +454,8 @@ impl Driver {
             write,
             load,
             send,
-            reply,
+            mut reply,
+            views,
             watch,
             jobs,
             cancelled,
@@ -457,7 +479,7 @@ impl Driver {
         }
         if now >= self.instruments.deadline() {
             self.instruments.poll(now, &self.replica.status());
-            self.clients.prefixes.advance(now);
+            self.shared.inbox.prefixes().advance();
         }
         self.instruments.on_effects(now, &events, self.replica.raft());
         cancelled.into_iter().for_each(|ticket| self.jobs.cancel(ticket));
@@ -476,21 +498,13 @@ impl Driver {
             self.writer.write(write);
         }
         self.shared.transport.update_links(|links, now| links.send(now, &self.replica, send));
-        if !reply.is_empty() {
-            self.batcher.on_responses(now, reply.len());
+        for (barrier, view) in views {
+            self.shared_reads.answer(barrier, view, &self.shared.inbox);
         }
-        for (ticket, mut response) in reply {
-            self.audit.on_response(ticket, &response);
-            if let Ok(Reply::Status(status)) = &mut response {
-                let Shared { limits, budget, metrics, .. } = &self.shared;
-                status.resources = resources(limits, budget, metrics);
-            }
-            if let Ok(Reply::Auth(AuthInfo::Status { bcrypt_cost, .. })) = &mut response {
-                *bcrypt_cost = self.shared.settings.options.bcrypt_cost.or(*bcrypt_cost);
-            }
-            self.clients.respond(ticket, response, |kind, response| {
-                self.instruments.on_response(kind, response);
-            });
+        if !reply.is_empty() {
+            reply.iter_mut().for_each(|(ticket, response)| self.complete(*ticket, response));
+            let observe = |kind, response: &_| self.instruments.on_response(kind, response);
+            self.clients.respond(reply, observe);
         }
         for (stream, response) in watch {
             self.clients.send_watched(stream, response);
@@ -510,6 +524,20 @@ impl Driver {
             if let (Some(reply), Some(snapshot)) = (self.backups.remove(&ticket), snapshot) {
                 let _ = reply.send(StateClone::new(ticket, *snapshot, &self.writer));
             }
+        }
+    }
+
+    /// Adds to a response what only the driver knows, and passes it to those who share it.
+    fn complete(&mut self, ticket: Ticket, response: &mut Response) {
+        self.audit.on_response(ticket, response);
+        let Shared { limits, budget, metrics, settings, inbox, .. } = &self.shared;
+        match response {
+            Ok(Reply::Status(status)) => status.resources = resources(limits, budget, metrics),
+            Ok(Reply::Auth(AuthInfo::Status { bcrypt_cost, .. })) => {
+                *bcrypt_cost = settings.options.bcrypt_cost.or(*bcrypt_cost);
+            }
+            Ok(_) => {}
+            Err(error) => self.shared_reads.fail(ticket, error, inbox),
         }
     }
 

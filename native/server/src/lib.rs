@@ -83,7 +83,7 @@ pub mod testing {
     pub use crate::api::Api;
     pub use crate::api::etcd::calls;
     pub use crate::api::server::{Server, THREAD_NAME};
-    pub use crate::inbox::{Inbound, Inbox, Responder};
+    pub use crate::inbox::{Inbox, Inputs, Responder, Submitted};
     pub use crate::metrics::Metrics;
     pub use crate::net::listener::Listener;
     pub use crate::settings::Settings;

@@ -4,13 +4,13 @@ mod recollection;
 
 pub(crate) use recollection::Recollection;
 
-use raft_kv_consensus::{Configuration, Event};
+use raft_kv_consensus::{Configuration, Event, Goal, Raft};
 use raft_kv_disk::startup::recovery::{Content, Inspected};
 use raft_kv_protocol::announcement::{LastWrite, Standing};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Index, NodeId, Revision};
 use raft_kv_replica::startup::Halt;
-use raft_kv_replica::{Availability, Freshness, Replica};
+use raft_kv_replica::{Availability, Freshness, Overview, Replica};
 use raft_kv_store::auth::Auth;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,6 +30,9 @@ pub(crate) struct ReplicaView {
     /// While a store is being loaded, this keeps the last entry of the previous one.
     freshness: watch::Sender<Freshness>,
     availability: watch::Sender<Availability>,
+    /// `None` until the driver has run once.
+    overview: watch::Sender<Option<Overview>>,
+    membership: watch::Sender<Membership>,
     has_started: watch::Sender<bool>,
     halted: SetOnce<Halt>,
     confirmed: SetOnce<()>,
@@ -37,12 +40,22 @@ pub(crate) struct ReplicaView {
     pub(crate) recollection: watch::Sender<Recollection>,
 }
 
+/// The members, as clients should see them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Membership {
+    /// The committed configuration, since a later one may yet be dropped. Before the first commit,
+    /// it is the initial one.
+    pub(crate) listed: Configuration,
+    /// Whether the latest configuration has this node as a learner that stays one.
+    pub(crate) is_learner: bool,
+    /// The index of that configuration, if it is committed.
+    settled_at: Option<Index>,
+}
+
 /// An owned [`Standing`].
 #[derive(Clone, Debug, Default)]
 pub struct Position {
     pub(crate) configuration: Configuration,
-    /// The latest configuration that is known to be committed.
-    pub(crate) committed: Configuration,
     pub(crate) has_formed: bool,
     pub(crate) has_data: bool,
     pub(crate) has_leader: bool,
@@ -58,7 +71,6 @@ impl Position {
         let is_vouched_for = replica.raft().inspect().is_vouched_for();
         Self {
             configuration: configuration.clone(),
-            committed: replica.raft().inspect().committed_configuration().clone(),
             has_formed,
             has_data,
             has_leader,
@@ -103,6 +115,7 @@ impl ReplicaView {
             self.auth.send_replace(store.auth().clone());
         }
         update(&self.leader, raft.leader());
+        self.publish_membership(raft, events);
         // After the revision, because a reader of both must not pair a new term with an old one.
         let mut freshness = replica.freshness();
         if raft.inspect().is_loading() {
@@ -126,6 +139,40 @@ impl ReplicaView {
                 _ => {}
             }
         }
+    }
+
+    /// Updates what probes read. The driver must call this before it sends the responses to the
+    /// entries that `replica` has applied.
+    pub(crate) fn publish_overview(&self, overview: Overview) {
+        self.overview.send_if_modified(|known| known.replace(overview).is_none());
+    }
+
+    fn publish_membership(&self, raft: &Raft, events: &[Event]) {
+        let index = raft.inspect().configuration_index();
+        let is_adopted = |event: &Event| matches!(event, Event::ConfigurationAdopted { .. });
+        if self.membership.borrow().settled_at == Some(index) && !events.iter().any(is_adopted) {
+            return;
+        }
+        let (latest, committed) = (raft.configuration(), raft.inspect().committed_configuration());
+        let settled_at = (index <= raft.commit_index()).then_some(index);
+        let lists_latest = settled_at.is_some() || committed.members.is_empty();
+        self.membership.send_replace(Membership {
+            listed: if lists_latest { latest } else { committed }.clone(),
+            is_learner: latest.learners.get(&raft.id()) == Some(&Goal::Stay),
+            settled_at,
+        });
+    }
+
+    /// The latest overview. It waits only for a driver that has yet to run.
+    pub(crate) async fn overview(&self) -> Overview {
+        let mut overviews = self.overview.subscribe();
+        let overview = overviews.wait_for(Option::is_some).await;
+        overview.ok().and_then(|it| it.clone()).expect("this view is the sender")
+    }
+
+    /// The members, once there is an [overview](Self::overview).
+    pub(crate) fn membership(&self) -> watch::Ref<'_, Membership> {
+        self.membership.borrow()
     }
 
     /// The highest index known to be committed, which may be beyond the local log.

@@ -51,11 +51,10 @@ pub(super) fn check_restored(node: NodeId, applied: Index, store: &Store, model:
     Ok(())
 }
 
-/// Records the coverage points that the model's last entry has reached.
+/// Records the coverage points that the model's last command has reached.
 pub(super) fn record_coverage(model: &Model, sometimes: &mut Sometimes) {
-    let (before, after) = (model.state(model.last().prev()), model.state(model.last()));
-    let Some((command, response)) = after.command.as_deref().filter(|_| before.rules.is_enabled)
-    else {
+    let (before, after) = (model.previous(), model.state(model.last()));
+    let Some((command, response)) = after.command().filter(|_| before.rules.is_enabled) else {
         return;
     };
     let is_denied = response.as_ref().is_err_and(is_denial);

@@ -67,7 +67,8 @@ impl Archive {
         let start = self.backup.point();
         let entry = self.entries.get(random.below(self.entries.len() as u64) as usize);
         if let Some(Entry { payload: Payload::Command(bytes), .. }) = entry
-            && let Some(command) = Command::decode(bytes).filter(|_| random.chance(500_000))
+            && let Some([command, ..]) = Command::decode_all(bytes).as_deref()
+            && random.chance(500_000)
         {
             let time = UnixTime(command.time.0.saturating_sub(random.below(2)));
             return Moment::Time(time.max(start.time));
@@ -89,6 +90,23 @@ impl Archive {
         reference.check_answers(self.node, self.end.index, &whole.store)?;
         check_new_cluster(&whole.store)?;
 
+        // A random revision is seldom within a batch.
+        let state = |index: u64| reference.model.state(Index(index));
+        let within_batch = (self.backup.meta.last.index.0..self.end.index.0).find_map(|index| {
+            let (before, after) = (state(index), state(index + 1));
+            let is_within = after.commands.len() > 1 && after.revision > before.revision.next();
+            is_within.then(|| Moment::Revision(before.revision.next()))
+        });
+        within_batch.map_or(Ok(()), |moment| self.check_until(moment, reference, sometimes))?;
+        self.check_until(moment, reference, sometimes)
+    }
+
+    fn check_until(
+        &self,
+        moment: Moment,
+        reference: &Reference,
+        sometimes: &mut Sometimes,
+    ) -> Check {
         let (model, replay) = (&reference.model, self.replay(Some(moment), sometimes)?);
         let (index, revision) = model.find(moment, self.backup.meta.last.index, self.end.index);
         let Snapshot { meta, store } = replay.state();
@@ -109,8 +127,9 @@ impl Archive {
             Moment::Time(_) if stop.is_auth_change => Point::ReplayedToAuthChange,
             Moment::Time(_) => Point::ReplayedToTime,
         });
-        // Within a tick that ends several leases, the model has only the keys.
+        // Within a batch, or a tick that ends several leases, the model has only the keys.
         if model.state(index).revision < revision {
+            sometimes.hit(Point::ReplayedIntoEntry);
             return Ok(());
         }
         reference.check_answers(self.node, index, store)

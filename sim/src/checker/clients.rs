@@ -78,15 +78,15 @@ impl Checker {
         self.check_holders(now)
     }
 
-    /// Checks the model's last entry against what clients have asked for and been told.
-    pub(super) fn check_entry_for_clients(
+    /// Checks the model's last command against what clients have asked for and been told.
+    pub(super) fn check_command_for_clients(
         &mut self,
         is_executed: bool,
         sometimes: &mut Sometimes,
     ) -> Check {
         let model = &self.reference.model;
         if let Some((command @ Command { write, caller, .. }, Ok(_))) =
-            model.state(model.last()).command.as_deref()
+            model.state(model.last()).command()
             && is_executed
         {
             self.order.on_executed(model.last(), command, sometimes)?;

@@ -181,7 +181,8 @@ impl Leases {
         Ok(())
     }
 
-    /// Checks the model's last entry, which a leader of `term` created at true time `at`.
+    /// Checks the model's last command, or its last entry if that has none, which
+    /// a leader of `term` created at true time `at`.
     pub(super) fn on_commit(
         &mut self,
         model: &Model,
@@ -198,7 +199,7 @@ impl Leases {
         }
         self.known_until.retain(|of, _| *of >= term);
         let (index, state) = (model.last(), model.state(model.last()));
-        let Some((command, response)) = state.command.as_deref() else { return Ok(()) };
+        let Some((command, response)) = state.command() else { return Ok(()) };
         let (gap_us, skew) = (std::mem::take(&mut self.gap_us), self.clock_skew_ppm);
         let is_exempt = Exemption::ClockSetByCommand.applies_if(skew.is_none());
         let drift = |time_us: u64| time_us * u64::from(skew.unwrap_or(0)) / TRUE_RATE_PPM;

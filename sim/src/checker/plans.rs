@@ -71,7 +71,13 @@ impl Plans {
                     let is_changed = |it: Option<&Item>| it != step.new.as_ref();
                     let has_cause = match step.skip {
                         Some(Skip::LeaseEnded) => self.has_lost_lease(&step, model),
-                        _ if has_existed(model, &step, self.baseline, model.last()) => {
+                        _ if has_existed(
+                            model,
+                            &step,
+                            self.baseline,
+                            model.state(model.last()).revision,
+                        ) =>
+                        {
                             let now = model.state(model.last()).revision;
                             let is_gone = model.keys(now).get(&step.key).is_none();
                             sometimes.hit_if(is_gone, Point::PlanSparedDeletedKey);
@@ -99,8 +105,8 @@ impl Plans {
         Ok(())
     }
 
-    /// If the model's last entry is a `write` of a plan, checks that it has only replaced versions
-    /// of the preview, and with what the preview has said.
+    /// If the model's last command is a `write` of a plan, checks that it has only replaced
+    /// versions of the preview, and with what the preview has said.
     pub(super) fn on_executed(
         &mut self,
         write: &Write,
@@ -109,13 +115,14 @@ impl Plans {
     ) -> Check {
         let Some(index) = self.sent.iter().rposition(|it| it.0 == *write) else { return Ok(()) };
         let (_, steps, baseline) = self.sent.remove(index);
-        let made = revisions(model, model.last().prev()).skip(1);
-        for change in made.flat_map(|revision| model.changes(revision)) {
+        let before = model.previous().revision;
+        let made = before.next().0..=model.state(model.last()).revision.0;
+        for change in made.flat_map(|revision| model.changes(Revision(revision))) {
             sometimes.hit(Point::PlanWritten);
             let is_planned = steps.iter().any(|step| {
                 (&step.key, step.skip, &step.new) == (&change.item.key, None, &change.previous)
                     && content(step.old.as_ref()) == content(Some(&change.item))
-                    && !has_existed(model, step, baseline, model.last().prev())
+                    && !has_existed(model, step, baseline, before)
             });
             ensure(is_planned, Property::Undo, || format!("{change:?} is not in {steps:?}"))?;
         }
@@ -229,10 +236,10 @@ fn expect<'a>(
 }
 
 /// Whether the key of `step` was absent in the preview, and has existed between the `baseline` and
-/// entry `last`.
-fn has_existed(model: &Model, step: &Step, baseline: Option<Revision>, last: Index) -> bool {
+/// revision `last`.
+fn has_existed(model: &Model, step: &Step, baseline: Option<Revision>, last: Revision) -> bool {
     baseline.filter(|_| step.new.is_none()).is_some_and(|baseline| {
-        let mut revisions = (baseline.0..=model.state(last).revision.0).map(Revision);
+        let mut revisions = (baseline.0..=last.0).map(Revision);
         revisions.any(|revision| model.keys(revision).get(&step.key).is_some())
     })
 }

@@ -11,12 +11,13 @@ use crate::model::validity::{accepts_certificates, request_flaws};
 use crate::model::{Model, only_reads};
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_protocol::api::{
-    ACCESS_VERSION, AuthChange, Caller, LeaseInfo, Read, StoreHash, Txn, TxnResult, Write,
+    ACCESS_VERSION, AuthChange, Caller, Command, LeaseInfo, Read, StoreHash, Txn, TxnResult, Write,
 };
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Index, NodeId, Revision, Term, Ticket};
 use raft_kv_protocol::request::{Consistency, Reply, Request, Response};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The requests that nodes have received and not yet answered.
 #[derive(Clone, Debug, Default)]
@@ -210,7 +211,7 @@ fn check_write(
     let Request::Write { session, write, .. } = &pending.request else { return Ok(()) };
     if *response == Err(Error::OutcomeUnknown) {
         let mut entries =
-            (1..earliest.0).filter_map(|at| model.state(Index(at)).command.as_deref());
+            (1..earliest.0).flat_map(|at| &model.state(Index(at)).commands).map(Arc::as_ref);
         let is_denied_retry = session.is_some()
             && model.denial(caller, view.applied, write).is_some()
             && entries.any(|(it, result)| it.session == *session && result.is_ok());
@@ -232,13 +233,15 @@ fn check_write(
                 && *expected == LeaseInfo { remaining: expected.ttl, ..found.clone() }
         }
         // The node reads this reply from its store, which may have moved on.
-        (Ok(Reply::Renewed(_)), Ok(Reply::Renewed(found))) => (at.0..=view.applied.0).any(|at| {
+        (Ok(Reply::Renewed(expected)), Ok(Reply::Renewed(found))) => {
             let Write::KeepAliveBatch(batch) = write else { return false };
-            let expected = model.state(Index(at)).renewed(batch);
-            let pairs = found.remaining.iter().zip(&expected.remaining);
-            (found.revision, found.remaining.len()) == (expected.revision, batch.ids().len())
-                && pairs.into_iter().all(|(left, ttl)| is_left_of(*left, *ttl))
-        }),
+            let later = (at.0..=view.applied.0).map(|at| model.state(Index(at)).renewed(batch));
+            later.chain([expected.clone()]).any(|expected| {
+                let pairs = found.remaining.iter().zip(&expected.remaining);
+                (found.revision, found.remaining.len()) == (expected.revision, batch.ids().len())
+                    && pairs.into_iter().all(|(left, ttl)| is_left_of(*left, *ttl))
+            })
+        }
         (Ok(Reply::Txn(txn)), Err(Error::ResultOmitted { revision, succeeded }))
             if pending.lacks_memory =>
         {
@@ -250,8 +253,7 @@ fn check_write(
         }
     };
     // A node that forwards a write without a session lends it one.
-    let entry = |at| {
-        let (command, expected) = model.state(at).command.as_deref()?;
+    let is_own = |at, command: &Command| {
         let is_own = session.is_none() || command.session == *session;
         // An earlier attempt may have had another token.
         let is_callers = command.caller == *caller
@@ -260,9 +262,13 @@ fn check_write(
                 Caller::Certificate { name, .. },
                 Caller::User { name: logged, password_revision: None },
             ) if name == logged && model.state(applied).cluster_version < ACCESS_VERSION);
-        (is_own && is_retry(&command.write, write) && is_callers).then_some((at, expected))
+        is_own && is_retry(&command.write, write) && is_callers
     };
-    let mut entries = (earliest.0..=model.last().0).map(Index).filter_map(entry);
+    let entry = |at| {
+        let own = model.state(at).commands.iter().filter(move |it| is_own(at, &it.0));
+        own.map(move |it| (at, &it.1))
+    };
+    let mut entries = (earliest.0..=model.last().0).map(Index).flat_map(entry);
     let first = entries.clone().next().map(|(_, expected)| expected);
     let found = entries.find(|(at, expected)| allows(*at, expected));
     let is_user = |at| model.read_as(caller, at, &Read::Txn(Txn::default())).is_ok();
@@ -277,7 +283,7 @@ fn check_write(
         // Nor does a retry that has lost its permission. Its session has the outcome.
         (None, _) if session.is_some() && !write.needs_history() && denials.next().is_some() => {
             sometimes.hit(Point::RetryDenied);
-            let mut earlier = (1..earliest.0).map(Index).filter_map(entry);
+            let mut earlier = (1..earliest.0).map(Index).flat_map(entry);
             earlier.find(|(at, it)| it.is_ok() && allows(*at, it))
         }
         (found, _) => found,

@@ -15,7 +15,7 @@ use crate::sometimes::{Point, Sometimes};
 use raft_kv_consensus::internal::ChunkedVec;
 use raft_kv_consensus::{Durable, Entry, Payload};
 use raft_kv_protocol::api::{
-    AuthChange, Command, KeyRange, Outcome as Applied, Range, Read, Session, Write,
+    AuthChange, BATCH_VERSION, Command, KeyRange, Outcome as Applied, Range, Read, Session, Write,
 };
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::Limits;
@@ -62,42 +62,49 @@ impl Reference {
         }
     }
 
-    /// Applies the next committed entry. Returns whether it has a command that was executed.
-    pub(super) fn commit(
-        &mut self,
-        entry: &Entry,
-        sometimes: &mut Sometimes,
-    ) -> Result<bool, CheckFailure> {
-        let mut is_executed = false;
-        if let Payload::Command(bytes) = &entry.payload {
-            let command = Command::decode(bytes).expect("committed commands decode");
-            if let Write::Auth(AuthChange::Enable { token_key }) = &command.write {
-                ensure(token_key.expose() != CLIENT_TOKEN_KEY.as_bytes(), Property::Model, || {
-                    "a client has chosen the key that signs all tokens".to_owned()
-                })?;
-            }
-            is_executed = self.apply(&command, entry, sometimes)?;
-        } else {
-            self.model.skip();
-        }
+    /// Begins the next committed entry, and returns its commands. Each must be
+    /// [applied](Reference::apply), and then the entry must be [ended](Reference::end_entry).
+    pub(super) fn begin_entry(&mut self, entry: &Entry) -> Result<Vec<Command>, CheckFailure> {
+        self.model.begin_entry();
+        let Payload::Command(bytes) = &entry.payload else { return Ok(Vec::new()) };
+        let commands = Command::decode_all(bytes).expect("committed commands decode");
+        let (index, version) = (self.model.last(), self.store.settings().cluster_version);
+        let may_share = |command: &Command| version >= BATCH_VERSION && command.write.may_share();
+        ensure(commands.len() == 1 || commands.iter().all(may_share), Property::Model, || {
+            format!("entry {index} is a batch that a cluster of version {version} must not have")
+        })?;
+        Ok(commands)
+    }
+
+    pub(super) fn end_entry(&mut self, sometimes: &mut Sometimes) {
+        let commands = &self.model.state(self.model.last()).commands;
+        let renewals = commands.iter().filter(|it| it.0.write.is_renewal()).count();
+        let mut after_failure = commands.iter().skip_while(|it| it.1.is_ok());
+        sometimes.hit_if(commands.len() > 1, Point::WritesSharedEntry);
+        sometimes.hit_if(renewals > 1, Point::RenewalsSharedEntry);
+        sometimes.hit_if(after_failure.any(|it| it.1.is_ok()), Point::WriteFailedInBatch);
         let retained = self.store.revision().0.saturating_sub(self.store.compact_revision().0);
         let interval = 1
             + retained / REVISIONS_PER_SKIPPED_FINGERPRINT
             + (self.keys_max + self.store.lease_count()) as u64 / KEYS_PER_SKIPPED_CHECK;
         let is_due = self.model.last().0.is_multiple_of(interval);
         self.fingerprints.push(is_due.then(|| fingerprint(&self.store)));
-        Ok(is_executed)
     }
 
-    /// Applies a command, which must have the same outcome in the store and in the model.
-    fn apply(
+    /// Applies a command, which must have the same outcome in the store and in the model. Returns
+    /// whether it was executed.
+    pub(super) fn apply(
         &mut self,
         command: &Command,
         entry: &Entry,
         sometimes: &mut Sometimes,
     ) -> Result<bool, CheckFailure> {
-        let (index, before) =
-            (self.model.last().next(), self.model.state(self.model.last()).revision);
+        if let Write::Auth(AuthChange::Enable { token_key }) = &command.write {
+            ensure(token_key.expose() != CLIENT_TOKEN_KEY.as_bytes(), Property::Model, || {
+                "a client has chosen the key that signs all tokens".to_owned()
+            })?;
+        }
+        let (index, before) = (self.model.last(), self.model.state(self.model.last()).revision);
         let evictions = self.store.evictions();
         let (_, result) = self.store.apply(index, entry.time, command);
         sometimes.hit_if(self.store.evictions() != evictions, Point::HistoryEvicted);
@@ -154,10 +161,10 @@ impl Reference {
         Ok(is_executed)
     }
 
-    /// Records the coverage points for the size of the store after the model's last entry.
+    /// Records the coverage points for the size of the store after the model's last command.
     fn record_sizes(&mut self, sometimes: &mut Sometimes) {
         let model = &self.model;
-        let (before, after) = (model.state(model.last().prev()), model.state(model.last()));
+        let (before, after) = (model.previous(), model.state(model.last()));
         let keys = |revision| model.keys(revision).len();
         let changes = |revision| model.changes(Revision(revision)).len();
         self.keys_max = self.keys_max.max(keys(after.revision));
@@ -265,8 +272,9 @@ impl Reference {
             }
             index = index.next();
             if let Payload::Command(bytes) = &entry.payload {
-                let command = Command::decode(bytes).expect("committed commands decode");
-                let _ = store.apply(index, entry.time, &command);
+                for command in Command::decode_all(bytes).expect("committed commands decode") {
+                    let _ = store.apply(index, entry.time, &command);
+                }
             }
         }
         ensure(

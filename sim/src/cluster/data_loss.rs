@@ -108,7 +108,8 @@ impl Cluster {
         let found = disk.read().ok().filter(|_| !self.is_irreparable(index));
         let Some(found) = found.map(|found| found.durable) else { return Ok(false) };
         let (id, atlas) = (self.nodes[index].id, self.atlas());
-        let loss = if is_noticed { Loss::Detected } else { Loss::RolledBack(last_entry(&found)) };
+        let last = last_entry(&found);
+        let loss = if is_noticed { Loss::Unconfirmed(last) } else { Loss::RolledBack(last) };
         // No vote or acknowledgement may be undone that a candidate or a leader might still count.
         let is_allowed = (self.checker.has_hard_state(id, found.hard_state)
             || (is_noticed && atlas.are_elections_over(index)))

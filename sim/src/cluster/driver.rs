@@ -5,7 +5,7 @@ use crate::cluster::startup::cannot_load;
 use crate::cluster::state::Cluster;
 use crate::disk::{Append, with_bad_bytes};
 use crate::network::{Endpoint, Packet};
-use crate::node::defragment;
+use crate::node::{Turn, defragment};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
@@ -71,7 +71,8 @@ impl Cluster {
             waiting
         };
         self.coverage.sometimes.hit_if(count < waiting, Point::PartialBatch);
-        node.work(self.now, count, wake, self.tolerates_violations)?;
+        let shares_reads = self.options.native_fast_paths && self.random.chance(500_000);
+        node.work(self.now, Turn { count, wake, guard: self.tolerates_violations, shares_reads })?;
         if wake
             && !Exemption::NoCheckQuorum.applies_if(!self.options.extensions.check_quorum)
             && let Some(replica) = &node.replica
@@ -111,9 +112,17 @@ impl Cluster {
         let Some(replica) = &mut node.replica else { return Ok(()) };
         let mut effects = take(replica, now, &mut node.memory);
         defragment(replica);
+        let reads = node.shared_reads.resolve(&mut effects, &mut node.memory);
+        self.coverage.sometimes.hit_if(reads.answered > 1, Point::ReadsSharedView);
+        self.coverage.sometimes.hit_if(reads.deferred > 0, Point::SharedReadDeferred);
+        let has_inputs = !reads.inputs.is_empty();
+        reads.inputs.into_iter().for_each(|input| _ = node.receive(input));
         node.needs_token_key |= effects.needs_token_key;
         node.upkeep = effects.upkeep.or(node.upkeep);
         node.stop = effects.stop;
+        if has_inputs {
+            self.schedule_run(index);
+        }
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
             recorder.add(index, &effects);

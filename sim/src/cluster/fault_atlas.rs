@@ -25,8 +25,10 @@ use raft_kv_replica::{Input, Replica};
 pub(super) enum Loss {
     /// The directory is empty, and the new incarnation may try to bootstrap the cluster again.
     Wiped,
-    /// The loss is detected at startup. The node waits to be admitted, or to be confirmed.
+    /// The loss is detected at startup. The node waits to be admitted.
     Detected,
+    /// The log is rolled back to this entry, and the node waits to be confirmed.
+    Unconfirmed(EntryId),
     /// The log is rolled back to this entry within the same incarnation, possibly undetected.
     RolledBack(EntryId),
 }
@@ -148,7 +150,9 @@ impl FaultAtlas<'_> {
         let mut queued = self.cluster.nodes.iter().flat_map(|node| node.inbox());
         let mut in_flight = self.cluster.flights();
         queued.any(|input| match input {
-            Input::Client { request, .. } | Input::Call { request, .. } => is_change(request),
+            Input::Client { request, .. } | Input::Call { request, .. } => {
+                is_change(request.request())
+            }
             _ => false,
         }) || in_flight.any(|flight| match &flight.packet {
             Packet::Request { request, .. } => is_change(request),
@@ -165,7 +169,7 @@ impl FaultAtlas<'_> {
         let last_entry = |node: &Node| match (node.id == victim.id, loss) {
             (false, _) => checker.last_on_disk(node.id),
             (true, Loss::RolledBack(last)) => last,
-            (true, Loss::Wiped | Loss::Detected) => EntryId::default(),
+            (true, Loss::Wiped | Loss::Detected | Loss::Unconfirmed(_)) => EntryId::default(),
         };
         let would_vote = |configuration: &Configuration, candidate_last: EntryId, voter: NodeId| {
             let Some(node) = nodes.get(voter.0 as usize - 1) else { return false };
@@ -186,6 +190,14 @@ impl FaultAtlas<'_> {
                 (false, _) if checker.holds(candidate.id, committed) => return true,
                 (false, _) => checker.possible_campaign_states(candidate.id),
                 (true, Loss::Detected) => return true,
+                // It wins with the votes of all voters that its old log names. In seed 145000210,
+                // that was only itself.
+                (true, Loss::Unconfirmed(last)) => {
+                    let old = checker.configuration(checker.configured_by(last));
+                    let elects = |voter| voter == victim.id || would_vote(old, last, voter);
+                    let can_win = old.is_voter(victim.id) && old.all_voters().all(elects);
+                    return last >= committed || !can_win;
+                }
                 (true, Loss::Wiped) => (EntryId::default(), vec![EntryId::default()]),
                 (true, Loss::RolledBack(last)) => (last, vec![checker.configured_by(last)]),
             };

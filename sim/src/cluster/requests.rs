@@ -24,11 +24,11 @@ impl Cluster {
         self.checker.on_request(node, ticket, &caller, &request);
         let input = match route.api {
             Api::Native | Api::Plain => {
-                Input::Client { ticket, flow: flow_of(client), caller, request }
+                Input::Client { ticket, flow: flow_of(client), caller, request: request.into() }
             }
             Api::Etcd | Api::Local(_) => {
                 self.checker.on_call(ticket);
-                Input::Call { ticket, flow: flow_of(client), caller, request }
+                Input::Call { ticket, flow: flow_of(client), caller, request: request.into() }
             }
         };
         self.deliver(node, input)
@@ -79,7 +79,10 @@ impl Cluster {
             self.checker.on_read_request(ticket);
         }
         self.checker.on_request(node, ticket, &caller, &request);
-        self.deliver(node, Input::Client { ticket, flow: Flow::default(), caller, request })
+        self.deliver(
+            node,
+            Input::Client { ticket, flow: Flow::default(), caller, request: request.into() },
+        )
     }
 
     /// Polls a client after the current event.

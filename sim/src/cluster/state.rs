@@ -11,7 +11,7 @@ use crate::coverage::Coverage;
 use crate::disk::Disk;
 use crate::harm::Harm;
 use crate::network::Network;
-use crate::node::Node;
+use crate::node::{Node, OLD_BUILD_VERSION};
 use crate::options::Options;
 use crate::queue::{Key, Queue};
 use crate::random::{Purpose, Random};
@@ -112,7 +112,7 @@ impl Cluster {
                 incarnation: Incarnation(id),
             };
             let disk = Disk::new(owner, options.disk.segment_bytes, id <= options.nodes);
-            let version = CLUSTER_VERSION_MAX - u32::from(options.has_upgrade);
+            let version = if options.has_upgrade { OLD_BUILD_VERSION } else { CLUSTER_VERSION_MAX };
             Node::new(NodeId(id), disk, clocks.clock(), version)
         };
         let nodes: Vec<Node> = (1..=options.nodes + options.spares).map(node).collect();

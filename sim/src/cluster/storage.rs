@@ -117,7 +117,7 @@ impl Cluster {
         let node = &self.nodes[index];
         let is_put = |entry: &Entry| match &entry.payload {
             Payload::Command(bytes) => {
-                Command::decode(bytes).is_some_and(|command| puts(&command.write))
+                Command::decode_all(bytes).iter().flatten().any(|command| puts(&command.write))
             }
             _ => false,
         };

@@ -75,7 +75,8 @@ impl Cluster {
             return Ok(());
         };
         let Payload::Command(bytes) = &entry.payload else { return Ok(()) };
-        let Some(time) = Command::decode(bytes).and_then(|command| command.time.known()) else {
+        let Some(time) = Command::decode_all(bytes).and_then(|commands| commands[0].time.known())
+        else {
             self.coverage.sometimes.hit(Point::TimeUnknown);
             return Ok(());
         };

@@ -130,7 +130,7 @@ impl<'a> Site<'a> {
     fn request(&mut self, index: usize, request: impl FnOnce(Ticket) -> Request) {
         self.last_ticket = self.last_ticket.next();
         let (ticket, flow, caller) = (self.last_ticket, Default::default(), Caller::Node);
-        self.step(index, Input::Client { ticket, flow, caller, request: request(ticket) });
+        self.step(index, Input::Client { ticket, flow, caller, request: request(ticket).into() });
     }
 
     pub(super) fn step(&mut self, index: usize, input: Input) {

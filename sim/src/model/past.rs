@@ -229,8 +229,7 @@ impl Model {
     pub(crate) fn find(&self, moment: Moment, first: Index, last: Index) -> (Index, Revision) {
         let is_next_beyond = |index: &Index| {
             let (state, next) = (self.state(*index), self.state(index.next()));
-            let is_auth =
-                next.command.as_ref().is_some_and(|it| matches!(it.0.write, Write::Auth(_)));
+            let is_auth = next.command().is_some_and(|it| matches!(it.0.write, Write::Auth(_)));
             match moment {
                 Moment::Revision(revision) => next.revision > revision,
                 Moment::Time(time) => {
@@ -258,23 +257,27 @@ impl Model {
             state.is_some_and(|it| (it.revision, it.stamp.time) == (point.revision, point.time))
         };
         let is_committed = |(index, entry): (u64, &Entry)| {
-            let expected = self.state(Index(index)).command.as_deref().map(|it| it.0.clone());
-            let Payload::Command(bytes) = &entry.payload else { return expected.is_none() };
-            let (Some(mut expected), Some(found)) = (expected, Command::decode(bytes)) else {
-                return false;
-            };
-            if let (Some(secret), Some(shown)) = (token_key(&expected), token_key(&found)) {
-                if secret == shown && !secret.is_empty() {
-                    return false;
+            let expected = &self.state(Index(index)).commands;
+            let Payload::Command(bytes) = &entry.payload else { return expected.is_empty() };
+            let found = Command::decode_all(bytes).unwrap_or_default();
+            let is_same = |(expected, found): (&Command, &Command)| match (
+                token_key(expected),
+                token_key(found),
+            ) {
+                (Some(secret), Some(shown)) => {
+                    (secret != shown || secret.is_empty())
+                        && Command { write: found.write.clone(), ..expected.clone() } == *found
                 }
-                expected.write = found.write.clone();
-            }
-            expected == found
+                _ => expected == found,
+            };
+            !found.is_empty()
+                && found.len() == expected.len()
+                && expected.iter().map(|it| &it.0).zip(&found).all(is_same)
         };
         let after = after.unwrap_or(page.head.index);
         // The entries before a purge have what it has removed.
         let is_purge = |index: u64| {
-            let command = self.state(Index(index)).command.as_deref();
+            let command = self.state(Index(index)).command();
             command.is_some_and(|(command, response)| {
                 matches!(command.write, Write::Purge | Write::PurgeKeys(_))
                     && command.session.is_none()

@@ -48,7 +48,8 @@ impl Sessions {
         }
     }
 
-    /// Records an executed write. A new session beyond the limit evicts the oldest sixteenth.
+    /// Records an executed write. A new session beyond the limit evicts the oldest sixteenth, and
+    /// whichever have shared an entry with those. The sessions of the present entry stay.
     pub(super) fn record(
         &mut self,
         session: Session,
@@ -61,9 +62,8 @@ impl Sessions {
         self.latest.retain(|(known, ..)| known.client != session.client);
         self.latest.push((session, index, response, user.cloned(), write.clone()));
         if self.len() > before && self.len() > self.limit.max(1) {
-            for (_, index, ..) in self.latest.drain(..self.latest.len().div_ceil(16)) {
-                self.forgotten = index;
-            }
+            self.forgotten = self.latest[self.len().div_ceil(16) - 1].1.min(index.prev());
+            self.latest.retain(|(_, used_at, ..)| *used_at > self.forgotten);
         }
     }
 }

@@ -141,7 +141,7 @@ fn follow_entry(cluster: &Cluster, request: &mut ScriptedRequest, node: NodeId, 
         let entry = raft.log().entry(index)?;
         let Payload::Command(bytes) = &entry.payload else { return None };
         let id = EntryId { term: entry.term, index };
-        let is_own = Command::decode(bytes)?.session == Some(session);
+        let is_own = Command::decode_all(bytes)?.iter().any(|it| it.session == Some(session));
         is_own.then_some(AppendedEntry { node, id, fate: None })
     };
     let mut indexes = (session.opened.0 + 1..=raft.log().last_index().0).map(Index);

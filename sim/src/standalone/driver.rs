@@ -2,7 +2,7 @@
 
 use crate::checker::{Check, CheckFailure, Checker, Property, Report, View, ensure};
 use crate::disk::ValueFiles;
-use crate::node::defragment;
+use crate::node::{OLD_BUILD_VERSION, defragment};
 use crate::options::{FuzzOptions, ROOMY_BYTES, limits};
 use crate::random::{Random, mix};
 use crate::sometimes::{Point, Sometimes};
@@ -90,7 +90,11 @@ impl<'a> Driver<'a> {
             config,
             capacity_bytes: if random.chance(300_000) { tight } else { ROOMY_BYTES },
             quota_bytes: random.chance(150_000).then_some(tight / 8),
-            cluster_version_max: CLUSTER_VERSION_MAX - u32::from(random.chance(150_000)),
+            cluster_version_max: if random.chance(150_000) {
+                OLD_BUILD_VERSION
+            } else {
+                CLUSTER_VERSION_MAX
+            },
             last_reply: None,
             needs_token_key: true,
             trace,
@@ -195,7 +199,8 @@ impl<'a> Driver<'a> {
             (self.trace)(format_args!("{}  {ticket} from {caller}: {request:?}", self.now));
             self.requests += 1;
             self.checker.on_request(NODE, ticket, &caller, &request);
-            self.replica.step(self.now, Input::Client { ticket, flow, caller, request });
+            self.replica
+                .step(self.now, Input::Client { ticket, flow, caller, request: request.into() });
         }
         self.settle()?;
         let deadline = self.now + self.config.timing.call_timeout();

@@ -94,7 +94,7 @@ impl<S: Durability> Testbed<S> {
     pub fn request(&mut self, id: NodeId, request: Request) {
         self.last_ticket = self.last_ticket.next();
         let (ticket, flow, caller) = (self.last_ticket, Default::default(), Caller::Anonymous);
-        self.step(id, Input::Client { ticket, flow, caller, request });
+        self.step(id, Input::Client { ticket, flow, caller, request: request.into() });
     }
 
     /// Delivers a message, unless its link is cut or its receiver is down. Returns whether it did.

@@ -3,7 +3,7 @@
 use crate::simulation::run::Run;
 use crate::view::scene::logs::Cell;
 use raft_kv_consensus::{Durable, Entry, Payload};
-use raft_kv_protocol::api::{Command, Condition, KeyWrite, Op, Put, Txn, Write};
+use raft_kv_protocol::api::{Command, Condition, KeyWrite, Op, Put, Session, Txn, Write};
 use raft_kv_protocol::id::{EntryId, Index, NodeId};
 use raft_kv_replica::Replica;
 use raft_kv_sim::Node;
@@ -56,10 +56,17 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// The state machine command at `index`, if that entry holds one.
-    pub(super) fn command(&self, index: Index) -> Option<Command> {
-        let Payload::Command(bytes) = &self.entry(index)?.payload else { return None };
-        Command::decode(bytes)
+    /// The state machine commands at `index`, if that entry holds any.
+    pub(super) fn commands(&self, index: Index) -> Vec<Command> {
+        match self.entry(index).map(|entry| &entry.payload) {
+            Some(Payload::Command(bytes)) => Command::decode_all(bytes).unwrap_or_default(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Whether the entry at `index` has a command of this session.
+    pub(super) fn has_session(&self, index: Index, session: Option<Session>) -> bool {
+        self.commands(index).iter().any(|command| command.session == session)
     }
 
     pub(super) fn cell(&self, index: Index) -> Cell {
@@ -90,8 +97,11 @@ pub(super) fn entry_label(entry: &Entry) -> String {
         Payload::Noop => "no-op".to_owned(),
         Payload::Configuration(configuration) if configuration.is_joint() => "joint".to_owned(),
         Payload::Configuration(_) => "config".to_owned(),
-        Payload::Command(bytes) => match Command::decode(bytes) {
-            Some(command) => write_label(&command.write),
+        Payload::Command(bytes) => match Command::decode_all(bytes) {
+            Some(commands) => {
+                Vec::from_iter(commands.iter().map(|command| write_label(&command.write)))
+                    .join(", ")
+            }
             None => "command".to_owned(),
         },
     }

@@ -52,7 +52,7 @@ impl Viewer {
         let node = self.run.sim().nodes().find(|node| node.id() == id).unwrap();
         let mut replica = node.replica().unwrap().clone();
         let (ticket, flow, caller) = (Ticket(0), Flow::default(), Caller::Anonymous);
-        replica.step(Instant(0), Input::Client { ticket, flow, caller, request });
+        replica.step(Instant(0), Input::Client { ticket, flow, caller, request: request.into() });
         let response = replica.effects().reply.pop();
         let Some((_, Ok(Reply::LogExcerpt(excerpt)))) = response else { panic!("{response:?}") };
         *excerpt

@@ -1,5 +1,5 @@
 use super::*;
-use raft_kv_protocol::api::{AuthChange, Caller, Condition, Put, Secret, Session};
+use raft_kv_protocol::api::{AuthChange, Batch, Batched, Caller, Condition, Put, Secret, Session};
 use raft_kv_protocol::id::{ClientId, Incarnation, LeaseId, Sequence};
 
 const KEY: &[u8] = b"the key that signs tokens";
@@ -42,6 +42,19 @@ fn every_revision_of_a_tick_that_ends_several_leases_can_be_reached() {
         let until = Some(Moment::Revision(Revision(revision)));
         let store = replay(Snapshot::default(), &entries, until).finish().store;
         assert_eq!((store.revision().0, store.len(), store.lease_count()), (revision, keys, keys));
+    }
+}
+
+#[test]
+fn every_revision_within_a_batch_can_be_reached() {
+    let writes = [set("a", None), set("fails", Some(9)), set("b", None), set("c", None)];
+    let commands = writes.map(|write| Batched { command: Command::new(None, write), digest: 0 });
+    let payload = Payload::Command(Batch::encode(&commands, &mut Vec::new()));
+    let entries = [Entry { term: Term(1), time: ClusterTime(1), payload }];
+    for (revision, keys) in [(1, 0), (2, 1), (3, 2), (4, 3)] {
+        let until = Some(Moment::Revision(Revision(revision)));
+        let store = replay(Snapshot::default(), &entries, until).finish().store;
+        assert_eq!((store.revision().0, store.len()), (revision, keys));
     }
 }
 

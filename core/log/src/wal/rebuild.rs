@@ -25,7 +25,7 @@ impl Snapshot {
     /// Another version has written the command, or it compares a corrupt value. The state must then
     /// be discarded.
     pub fn apply(&mut self, entry: &Entry) -> Result<(), ReplayError> {
-        self.advance(entry, command_of(entry)?.as_ref()).map_err(ReplayError::Value)?;
+        self.advance(entry, &commands_of(entry)?).map_err(ReplayError::Value)?;
         self.collect_garbage(Revision(u64::MAX));
         Ok(())
     }
@@ -33,10 +33,10 @@ impl Snapshot {
     pub(crate) fn advance(
         &mut self,
         entry: &Entry,
-        command: Option<&Command>,
+        commands: &[Command],
     ) -> Result<(), CorruptFile> {
         self.meta.advance(entry);
-        if let Some(command) = command {
+        for command in commands {
             // The result is for the client. A rejected write leaves the store consistent.
             let _ = self.store.try_apply(self.meta.last.index, entry.time, command)?;
         }
@@ -50,11 +50,11 @@ impl Snapshot {
     }
 }
 
-/// Decodes the command of `entry`, if it has one.
-pub fn command_of(entry: &Entry) -> Result<Option<Command>, Unsupported> {
-    let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
+/// Decodes the commands of `entry`, if it has any.
+pub fn commands_of(entry: &Entry) -> Result<Vec<Command>, Unsupported> {
+    let Payload::Command(bytes) = &entry.payload else { return Ok(Vec::new()) };
     let unknown = Unsupported { found: VERSION.into(), supported: VERSION.into() };
-    Command::decode(bytes).map(Some).ok_or(unknown)
+    Command::decode_all(bytes).ok_or(unknown)
 }
 
 /// Computes the state at a committed entry from the checkpoint and the segments.
@@ -95,8 +95,7 @@ impl Rebuild {
         self.replay.push(number, bytes)?;
         for (index, entry) in Vec::from_iter(self.replay.take_committed()) {
             if index == self.state.meta.last.index.next() && index <= self.last {
-                let command = command_of(&entry)?;
-                self.state.advance(&entry, command.as_ref()).map_err(ReplayError::Value)?;
+                self.state.advance(&entry, &commands_of(&entry)?).map_err(ReplayError::Value)?;
                 self.restrict_undo();
                 let pinned = self.pinned_revision();
                 self.state.collect_garbage(pinned);

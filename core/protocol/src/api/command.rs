@@ -7,9 +7,10 @@ use crate::api::changes::ChangeQuery;
 use crate::api::lease::{LeaseBatch, OwnedLeases, OwnerFilter, TTL_MAX};
 use crate::api::range::{Item, KeyRange, Range};
 use crate::api::stamp::Stamp;
-use crate::api::txn::{Shape, Txn, TxnOutcome};
+use crate::api::txn::{Op, Shape, Txn, TxnOutcome};
 use crate::api::validation::{check_key, check_keys};
 use crate::bytes::Bytes;
+use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{ClientId, Index, LeaseId, Revision, Sequence};
 use crate::text;
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// A release that adds a command or a message between nodes, or changes what one does, raises this
 /// number. Release 0.4 has version 3, and the lower numbers were never published.
-pub const CLUSTER_VERSION_MAX: u32 = 5;
+pub const CLUSTER_VERSION_MAX: u32 = 6;
 
 /// The cluster version that has added the agreement on the time, the backfill of the undo history,
 /// and [`Target::AbsentSince`](crate::api::Target::AbsentSince).
@@ -262,7 +263,8 @@ pub struct StoreHash {
     pub hash: u32,
 }
 
-/// The payload of a log entry: a write, with its session, its caller and its time.
+/// A write in the log, with its session, its caller and its time. An entry has one command, or a
+/// [batch](crate::api::Batch) of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     /// The session that deduplicates retries, if any.
@@ -364,6 +366,16 @@ impl Write {
         matches!(self, Self::Txn(txn) if txn.can_put())
     }
 
+    /// The key that this write puts or deletes first, if it does. It is a hint for prefetching.
+    pub fn first_key(&self) -> Option<&[u8]> {
+        let Self::Txn(txn) = self else { return None };
+        match txn.success.first()? {
+            Op::Put(put) => Some(&put.key),
+            Op::Delete(delete) => Some(delete.keys.start()),
+            Op::Range(_) | Op::Txn(_) | Op::Claim { .. } => None,
+        }
+    }
+
     /// Whether this renews leases, and so must not wait behind other writes.
     pub fn is_renewal(&self) -> bool {
         matches!(self, Self::KeepAlive { .. } | Self::KeepAliveBatch(_))
@@ -451,6 +463,19 @@ impl Read {
             Self::Auth(_) | Self::Usage { .. } | Self::Log { .. } => Ok(()),
             Self::LeasePage { .. } | Self::LeaseUsage => Ok(()),
         }
+    }
+
+    /// Like [`Read::validate`], and also checks the `limits` of the node that a client has reached.
+    ///
+    /// # Errors
+    ///
+    /// Also [`Error::TooManyOperations`] and [`Error::TooLarge`].
+    pub fn validate_within(&self, limits: &Limits) -> Result<(), Error> {
+        if matches!(self, Self::Txn(txn) if txn.length() > limits.txn_ops_max) {
+            return Err(Error::TooManyOperations);
+        }
+        self.validate()?;
+        Error::check_size(limits.request_bytes_max, self.size())
     }
 
     /// The key, if this reads exactly one.

@@ -31,7 +31,7 @@ const SHARED_EXTRA_BYTES: usize = 48;
 
 /// A write in the log. Variant order is part of the log format: only append.
 #[derive(Serialize, Deserialize)]
-enum Form<'a> {
+pub(super) enum Form<'a> {
     Put {
         #[serde(borrow)]
         key: Slice<'a>,
@@ -53,7 +53,7 @@ enum Form<'a> {
 
 /// The comparison and the `failure` branch of a short form.
 #[derive(Serialize, Deserialize)]
-enum Guard<'a> {
+pub(super) enum Guard<'a> {
     None,
     Absent,
     Value(#[serde(borrow)] Slice<'a>),
@@ -63,7 +63,7 @@ enum Guard<'a> {
 
 /// Borrowed bytes. Serde would encode a plain `&[u8]` one element at a time.
 #[derive(Deserialize)]
-struct Slice<'a>(&'a [u8]);
+pub(super) struct Slice<'a>(&'a [u8]);
 
 impl Serialize for Slice<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -72,6 +72,23 @@ impl Serialize for Slice<'_> {
 }
 
 impl<'a> Form<'a> {
+    /// See [`Write::first_key`].
+    #[inline]
+    pub(super) fn first_key(&self) -> Option<&[u8]> {
+        match self {
+            Self::Put { key, .. } | Self::Delete { key, .. } | Self::LeasedPut { key, .. } => {
+                Some(key.0)
+            }
+            Self::Full(write) => write.first_key(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn of(write: &'a Write) -> Self {
+        Self::short(write).unwrap_or(Self::Full(Cow::Borrowed(write)))
+    }
+
+    #[inline]
     fn short(write: &'a Write) -> Option<Self> {
         let Write::Txn(txn) = write else { return None };
         let (key, put, target) = single_key(txn)?;
@@ -94,8 +111,9 @@ impl<'a> Form<'a> {
         })
     }
 
-    /// `bytes` is the command that this form borrows from.
-    fn into_write(self, bytes: &Bytes) -> Write {
+    /// `bytes` is the entry that this form borrows from.
+    #[inline]
+    pub(super) fn into_write(self, bytes: &Bytes) -> Write {
         let (key, value, lease, guard) = match self {
             Self::Put { key, value, guard } => (key, Some(value), None, guard),
             Self::Delete { key, guard } => (key, None, None, guard),
@@ -136,7 +154,7 @@ impl Command {
     /// Encodes the command for the log. A missing time takes no space, and then neither does an
     /// anonymous caller.
     pub fn encode(&self) -> Bytes {
-        let form = Form::short(&self.write).unwrap_or(Form::Full(Cow::Borrowed(&self.write)));
+        let form = Form::of(&self.write);
         match &self.caller {
             caller if self.time != UnixTime(0) => {
                 binary::encode_shared(&(&self.session, &form, caller, self.time))
@@ -163,7 +181,8 @@ impl Command {
         (form == FULL_FORM_TAG && write == AUTH_TAG).then(|| Self::decode(bytes)).flatten()
     }
 
-    /// Decodes a command from the log, or returns `None` if `bytes` are malformed.
+    /// Decodes an entry that has a single command. Returns `None` if `bytes` are malformed, or a
+    /// batch; see [`Command::decode_all`].
     ///
     /// The value of a single put shares `bytes` if it makes up nearly all of them, so that the log
     /// and the store hold one copy.

@@ -404,6 +404,13 @@ impl Txn {
         shape
     }
 
+    /// The [`Shape::elements`] alone.
+    #[inline]
+    pub fn elements(&self) -> usize {
+        let own = self.compare.len() + self.success.len() + self.failure.len();
+        if self.has_nested() { self.shape().elements } else { own }
+    }
+
     fn add_shape(&self, shape: &mut Shape) {
         let is_many = |keys: &KeyRange| !matches!(keys, KeyRange::Key(_));
         shape.elements += self.compare.len() + self.success.len() + self.failure.len();
@@ -442,8 +449,10 @@ impl Txn {
     }
 
     /// Whether any operation is itself a transaction.
+    #[inline]
     pub fn has_nested(&self) -> bool {
-        self.operations().any(|op| matches!(op, Op::Txn(_)))
+        let is_nested = |op: &Op| matches!(op, Op::Txn(_));
+        self.success.iter().any(is_nested) || self.failure.iter().any(is_nested)
     }
 }
 

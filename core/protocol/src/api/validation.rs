@@ -15,7 +15,12 @@ impl Txn {
     /// [`Error::TooManyOperations`], [`Error::Invalid`] for an empty key, and
     /// [`Error::DuplicateKey`] if an execution could put a key twice, or put and delete it.
     pub fn validate(&self) -> Result<(), Error> {
-        self.check_shape(0, &mut 0, &mut 0)?;
+        let mut elements = 0;
+        self.check_shape(0, &mut 0, &mut elements)?;
+        // The other flaws take at least two comparisons or operations.
+        if elements < 2 {
+            return Ok(());
+        }
         let mut scans = Vec::new();
         self.collect_scans(&mut scans);
         if scans.len() > OVERLAP_MAX && overlap(&scans) > OVERLAP_MAX {

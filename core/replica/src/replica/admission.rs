@@ -1,7 +1,7 @@
 //! Decides whether a node accepts a request at all.
 
 use crate::replica::availability::AvailabilityTracker;
-use crate::replica::pending::Origin;
+use crate::replica::checked::Summary;
 use crate::replica::state::State;
 use crate::replica::version::Versions;
 use raft_kv_consensus::Payload;
@@ -20,23 +20,21 @@ pub(super) fn check(
     state: &State,
     tracker: &AvailabilityTracker,
     versions: &Versions,
-    origin: Origin,
+    is_of_client: bool,
     caller: &Caller,
-    request: &Request,
+    (request, summary): (&Request, &Summary),
 ) -> Result<(), Error> {
     if tracker.cannot_identify(state, caller) {
         return Err(Error::Incomplete);
     }
-    validate(state, origin, request)?;
+    validate(state, is_of_client, request, summary)?;
     authorize(state, caller, request)?;
-    versions.check(state, origin, request)?;
+    versions.check(state, is_of_client, request)?;
     let is_blocked = tracker.is_apply_blocked(state);
     let redirect = || Err(Error::NotLeader { hint: state.raft.leader() });
     match request {
         Request::Status | Request::LogExcerpt { .. } => Ok(()),
-        _ if state.raft.inspect().is_diverged() && matches!(origin, Origin::Client(..)) => {
-            Err(Error::Diverged)
-        }
+        _ if state.raft.inspect().is_diverged() && is_of_client => Err(Error::Diverged),
         // Any other caller needs the users, which are part of the snapshot.
         Request::Transfer { .. } if *caller == Caller::Node => Ok(()),
         _ if state.raft.inspect().is_loading() => Err(Error::Incomplete),
@@ -65,16 +63,24 @@ pub(super) fn check(
 
 /// Only the node that a client has reached applies its limits. Otherwise the result of a write
 /// would depend on which node is the leader.
-fn validate(state: &State, origin: Origin, request: &Request) -> Result<(), Error> {
+fn validate(
+    state: &State,
+    is_of_client: bool,
+    request: &Request,
+    summary: &Summary,
+) -> Result<(), Error> {
     let limits = &state.config.limits;
     let Request::Write { write, .. } = request else { return request.validate(limits) };
-    let (valid, bytes_max) = match origin {
-        Origin::Client(..) => {
-            (request.validate(limits), write_bytes_max(state.store.smaller_limit()))
-        }
-        Origin::Peer { .. } => (write.validate(), REQUEST_BYTES_CEILING),
+    // Only a write that has a flaw is examined again, to name that.
+    if !summary.is_within(limits) {
+        if is_of_client { request.validate(limits) } else { write.validate() }?;
+    }
+    let bytes_max = if is_of_client {
+        write_bytes_max(state.store.smaller_limit())
+    } else {
+        REQUEST_BYTES_CEILING
     };
-    valid.and_then(|()| Error::check_size(bytes_max, write.size()))
+    Error::check_size(bytes_max, summary.size)
 }
 
 /// Checks that `caller` may ask for the status, or change the membership, the leader or the

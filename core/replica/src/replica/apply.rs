@@ -1,14 +1,17 @@
 //! Applies committed entries to the store, and responds to the writes that proposed them.
 
-use crate::replica::jobs::{Answer, Done, Job, JobResult};
-use crate::replica::pending::PendingCount;
+use crate::replica::jobs::{Answer, Done, Executed, Job, JobResult};
+use crate::replica::proposals::{Proposal, work_of};
+use crate::replica::records::{Record, RequestId, Stage};
 use crate::replica::storage::CloneHolder;
 use crate::replica::{PeerBody, Replica};
 use raft_kv_consensus::{LogSize, Payload};
-use raft_kv_protocol::api::{Caller, Command, Outcome, Write};
+use raft_kv_protocol::api::{Batch, Batched, Caller, Command, Packed, Write};
+use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{EntryId, Index};
 use raft_kv_protocol::request::{Applied, Reply, Stall};
+use raft_kv_protocol::time::ClusterTime;
 use raft_kv_store::blocks::ReadFault;
 use raft_kv_store::files::Scrubbed;
 use raft_kv_store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
@@ -39,9 +42,12 @@ impl Replica {
                 self.advance_applied(id);
                 continue;
             };
-            let command = Command::decode(bytes).expect("cannot decode a committed command");
             // Decoding and checksums take too little time for a job, but add up over many entries.
             self.work.0 += bytes.len() / BYTES_PER_UNIT;
+            let Some(command) = Command::decode(bytes) else {
+                self.apply_batch(id, time, &bytes.clone());
+                continue;
+            };
             let charge =
                 |budget: &mut WorkBudget| self.state.store.charge(&command.write, time, budget);
             if self.work.run(&self.state.config.limits, charge).is_ok() {
@@ -57,11 +63,61 @@ impl Replica {
         self.state.applying.map(|_| Stall::Job)
     }
 
-    /// Prefetches the keys of a batch of committed entries.
-    fn prefetch_from(&self, first: Index) {
+    /// Applies all commands of the batch in entry `id`. The leader has bounded their work.
+    fn apply_batch(&mut self, id: EntryId, time: ClusterTime, bytes: &Bytes) {
+        let Proposal { requests, commands } = self.proposals.take(id);
+        // The responses see the entry as applied. Nothing else looks at the store until it is.
+        (self.state.applied, self.state.command_applied_at) = (id, self.state.now);
+        if commands.is_empty() {
+            self.apply_encoded_batch(id, time, bytes);
+        }
+        let mut commands = commands.into_iter();
+        for requests in requests.chunks(Store::PREFETCH_BATCH) {
+            self.prefetch(&commands.as_slice()[..requests.len()]);
+            for (request, batched) in requests.iter().zip(&mut commands) {
+                let executed = self.apply_batched(id, time, &batched);
+                // A later command may evict the history that this result needs.
+                self.on_executed(*request, id.index, batched.command.write, executed);
+            }
+        }
+        self.advance_applied(id);
+    }
+
+    /// Applies a batch that this node has not proposed. Only one command is unpacked at a time, so
+    /// each reuses the memory of the previous one.
+    fn apply_encoded_batch(&mut self, id: EntryId, time: ClusterTime, bytes: &Bytes) {
+        const MALFORMED: &str = "cannot decode a committed command";
+        let mut batch = Batch::of(bytes).expect(MALFORMED);
+        let mut group = Vec::with_capacity(Store::PREFETCH_BATCH);
+        loop {
+            group.extend(batch.by_ref().take(Store::PREFETCH_BATCH).map(|it| it.expect(MALFORMED)));
+            if group.is_empty() {
+                return;
+            }
+            let keys = group.iter().filter_map(Packed::first_key);
+            self.state.store.prefetch_for_writes(&self.state.config.limits, keys);
+            for packed in group.drain(..) {
+                _ = self.apply_batched(id, time, &batch.unpack(packed));
+            }
+        }
+    }
+
+    #[inline]
+    fn apply_batched(&mut self, id: EntryId, time: ClusterTime, batched: &Batched) -> Executed {
+        self.work.0 += work_of(&batched.command.write);
+        self.state.store.apply_batched(id.index, time, batched)
+    }
+
+    fn prefetch(&mut self, commands: &[Batched]) {
+        let keys = commands.iter().filter_map(|batched| batched.command.write.first_key());
+        self.state.store.prefetch_for_writes(&self.state.config.limits, keys);
+    }
+
+    /// Prefetches the keys of the next committed entries that have a single command.
+    fn prefetch_from(&mut self, first: Index) {
         let indexes = (first.0..=self.state.raft.commit_index().0).take(Store::PREFETCH_BATCH);
         let entries = indexes.filter_map(|index| self.state.raft.log().entry(Index(index)));
-        self.state.store.prefetch(
+        self.state.store.prefetch_for_writes(
             &self.state.config.limits,
             entries.filter_map(|entry| match &entry.payload {
                 Payload::Command(bytes) => Command::peek_key(bytes),
@@ -127,7 +183,7 @@ impl Replica {
                 self.check_state(|checks, state, actions| checks.on_hashed(state, hash, actions));
             }
             Done::Answered(answer) => {
-                self.queries.end_job(answer.ticket, answer.work);
+                self.queries.end_job(&self.records, answer.ticket, answer.work);
                 self.on_answer(answer);
             }
             Done::Loaded { answers, origin, values } => {
@@ -172,14 +228,14 @@ impl Replica {
             result,
             Err(ReadError::CorruptValue(_) | ReadError::Failed(Error::LostChange { .. }))
         );
-        match self.queries.on_answer(ticket, result, work) {
+        if let Some((mut origin, response)) =
+            self.queries.on_answer(&mut self.records, ticket, result, work)
+        {
             // Another node can answer at once, so this one does not retry.
-            Some(response) if is_corrupt && !self.calls.is_abandoned(ticket) => {
-                self.calls.cancel(ticket, false);
-                self.effects.reply.push((ticket, response));
+            if is_corrupt {
+                self.calls.end(&mut origin);
             }
-            Some(response) => self.reply(ticket, response),
-            None => {}
+            self.respond(origin, response);
         }
     }
 
@@ -188,8 +244,9 @@ impl Replica {
         match command.write {
             Write::Tick | Write::RenewAll => self.ticks.on_applied(id, self.state.raft.term()),
             Write::Configure(_) => {
-                if let Some(origin) = self.pending.take_upgrade(id) {
-                    self.respond(origin, Ok(Reply::Done { revision: self.state.store.revision() }));
+                if let Some(ticket) = self.administration.take_upgrade(id) {
+                    let revision = self.state.store.revision();
+                    self.respond_to(ticket, Ok(Reply::Done { revision }));
                 }
             }
             Write::RecordBackup(record) => self.state_checks.on_backup(record),
@@ -203,29 +260,35 @@ impl Replica {
         }
     }
 
-    /// Responds to the write that proposed entry `id`, if it is pending here.
-    fn on_applied(
-        &mut self,
-        id: EntryId,
-        command: Command,
-        (executed_at, result): (Index, Result<Outcome, Error>),
-    ) {
+    /// Finishes entry `id`, which has a single command.
+    fn on_applied(&mut self, id: EntryId, command: Command, executed: Executed) {
         self.advance_applied(id);
         self.state.command_applied_at = self.state.now;
-        if result.is_ok() {
+        if executed.1.is_ok() {
             self.note_applied(id, &command);
         }
-        let Some((origin, count_replicas)) = self.pending.take_write(id) else { return };
-        let applied = match result {
-            Ok(outcome) => Applied { index: executed_at, outcome, replicas: None },
-            Err(error) => return self.respond(origin, Err(error)),
+        if let Some(request) = self.proposals.take(id).requests.pop() {
+            self.on_executed(request, id.index, command.write, executed);
+        }
+    }
+
+    /// Responds to a write that this node has proposed in the entry at `index`.
+    #[inline]
+    fn on_executed(&mut self, id: RequestId, index: Index, write: Write, executed: Executed) {
+        let Some(Record { origin, stage: Stage::Proposed { count_replicas, .. } }) =
+            self.records.take(id)
+        else {
+            unreachable!("a proposed write has a record");
         };
-        match command.write {
+        let applied = match executed {
+            (index, Ok(outcome)) => Applied { index, outcome, replicas: None },
+            (_, Err(error)) => return self.respond(origin, Err(error)),
+        };
+        match write {
             // Any other result could be compacted while the response waits.
             Write::Txn(txn) if count_replicas && !txn.needs_history() => {
-                let index = id.index;
-                let deadline = self.state.now + self.state.config.timing.replica_count_timeout;
-                self.pending.add_count(PendingCount { origin, index, applied, txn, deadline });
+                self.replica_counts.add(&self.state, id, index);
+                self.records.park(origin, Stage::Counting(Box::new((applied, txn))));
             }
             write => self.complete_write(origin, applied, write),
         }

@@ -5,23 +5,21 @@
 //! when the leader dies is thus sent to the new leader, and takes effect once.
 
 use crate::replica::availability::{Availability, AvailabilityTracker};
-use crate::replica::queries::Queries;
+use crate::replica::checked::Checked;
+use crate::replica::records::{NodeCall, Origin, Record, Records, Stage};
 use crate::replica::renewals::Renewals;
 use crate::replica::state::State;
-use crate::replica::writes::Writes;
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::client::{Call, Next, SessionPool};
+use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{NodeId, Term, Ticket};
 use raft_kv_protocol::request::{Request, Response};
 use raft_kv_protocol::time::Instant;
-use raft_kv_store::fair::Flow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-/// The calls of a node. Each has at most one attempt in flight, under the call's own ticket.
+/// What the calls of a node share. Each has at most one attempt in flight, under its own ticket.
 #[derive(Clone, Debug)]
 pub(super) struct Calls {
-    /// `None` marks a call that has ended while its attempt is still in flight.
-    by_ticket: BTreeMap<Ticket, Option<NodeCall>>,
     /// The calls that are between two attempts, by the time of the next.
     retries: BTreeSet<(Instant, Ticket)>,
     sessions: SessionPool,
@@ -39,41 +37,17 @@ fn conditions(state: &State, tracker: &AvailabilityTracker) -> Conditions {
     (state.raft.leader(), state.raft.term(), tracker.current(), state.has_complete_state())
 }
 
-/// A request of one of this node's clients.
+/// One attempt of a request.
 #[derive(Debug)]
 pub(super) struct Attempt {
-    pub(super) ticket: Ticket,
-    pub(super) flow: Flow,
+    pub(super) origin: Origin,
     pub(super) caller: Caller,
-    pub(super) request: Request,
-}
-
-#[derive(Clone, Debug)]
-struct NodeCall {
-    call: Call,
-    flow: Flow,
-    caller: Caller,
-    may_retry: bool,
-    /// Set between two attempts.
-    retry_at: Option<Instant>,
-    /// When the latest attempt began.
-    attempted_at: Instant,
-    /// Whether the call is a renewal that has been repeated because its answer was late.
-    was_late: bool,
-}
-
-impl NodeCall {
-    fn new(call: Call, flow: Flow, caller: Caller, may_retry: bool) -> Self {
-        let retry_at = None;
-        let attempted_at = Instant(0);
-        Self { call, flow, caller, may_retry, retry_at, attempted_at, was_late: false }
-    }
+    pub(super) checked: Checked,
 }
 
 impl Calls {
     pub(super) fn new(seed: u64) -> Self {
         Self {
-            by_ticket: BTreeMap::new(),
             retries: BTreeSet::new(),
             sessions: SessionPool::new(seed),
             sweep_at: Instant::MAX,
@@ -86,59 +60,58 @@ impl Calls {
         self.retries.first().map_or(self.sweep_at, |(at, _)| self.sweep_at.min(*at))
     }
 
-    /// Ends a call without a result. `is_response_due` is false if its attempt has been dropped.
-    pub(super) fn cancel(&mut self, ticket: Ticket, is_response_due: bool) {
-        let Some(entry) = self.by_ticket.remove(&ticket) else { return };
-        match entry.as_ref().and_then(|entry| entry.retry_at) {
-            Some(at) => _ = self.retries.remove(&(at, ticket)),
-            None if is_response_due => _ = self.by_ticket.insert(ticket, None),
-            None => {}
-        }
-        if let Some(NodeCall { call, .. }) = entry {
-            self.sessions.release(call);
+    /// Ends the call of `origin`, if it has one. No attempt follows the present one.
+    pub(super) fn end(&mut self, origin: &mut Origin) {
+        if let Some(entry) = origin.call.take() {
+            self.sessions.release(entry.call);
         }
     }
 
-    /// Extends the deadline of a call whose write is still being sent to the leader.
-    pub(super) fn wait_for_transfer(&mut self, ticket: Ticket, until: Instant) {
-        if let Some(Some(entry)) = self.by_ticket.get_mut(&ticket) {
-            entry.call.wait_for_transfer(until);
-        }
+    /// Forgets the next attempt of a call that was paused `until` then.
+    pub(super) fn cancel_retry(&mut self, ticket: Ticket, until: Instant) {
+        self.retries.remove(&(until, ticket));
     }
 
     /// The only attempt for a client that retries by itself.
+    #[inline]
     pub(super) fn once(&mut self, state: &State, attempt: Attempt) -> Attempt {
         // The network may duplicate a forwarded write, so even a single attempt needs a session.
-        let lacks_session = matches!(attempt.request, Request::Write { session: None, .. });
+        let lacks_session = matches!(attempt.checked.request, Request::Write { session: None, .. });
         if !lacks_session || state.remote_leader().is_none() {
             return attempt;
         }
-        let Attempt { ticket, flow, caller, request } = attempt;
-        let call = Call::new(request, Instant::MAX);
-        self.attempt(state, ticket, NodeCall::new(call, flow, caller, false))
+        self.begin(state, attempt, None)
     }
 
     /// The first attempt of a request that this node retries.
     pub(super) fn start(&mut self, state: &State, attempt: Attempt) -> Attempt {
-        let Attempt { ticket, flow, caller, request } = attempt;
-        let call = Call::new(request, state.now + state.config.timing.call_timeout());
-        self.sweep_at = self.sweep_at.min(call.deadline());
-        // Only the leader executes these, so a retry at this node would not help.
-        let may_retry = !call.is_at_most_once();
-        self.attempt(state, ticket, NodeCall::new(call, flow, caller, may_retry))
+        let deadline = state.now + state.config.timing.call_timeout();
+        self.sweep_at = self.sweep_at.min(deadline);
+        self.begin(state, attempt, Some(deadline))
     }
 
-    fn attempt(&mut self, state: &State, ticket: Ticket, mut entry: NodeCall) -> Attempt {
+    /// Begins a call that is retried until `deadline`, if it has one.
+    fn begin(&mut self, state: &State, attempt: Attempt, deadline: Option<Instant>) -> Attempt {
+        let Attempt { origin, caller, checked: Checked { request, summary } } = attempt;
+        let call = Call::new(request, deadline.unwrap_or(Instant::MAX));
+        // Only the leader executes these, so a retry at this node would not help.
+        let may_retry = deadline.is_some() && !call.is_at_most_once();
+        let entry =
+            NodeCall { call, caller, summary, may_retry, attempted_at: state.now, was_late: false };
+        self.attempt(state, Origin { call: Some(Box::new(entry)), ..origin })
+    }
+
+    /// The next attempt of the call of `origin`.
+    pub(super) fn attempt(&mut self, state: &State, mut origin: Origin) -> Attempt {
+        let entry = origin.call.as_mut().expect("only a call is attempted again");
         // This node's own log may lag so far that a session opened at its end counts as evicted.
         let request = entry.call.attempt(&mut self.sessions, state.raft.inspect().known_commit());
-        let flow = entry.flow;
-        let caller = entry.caller.clone();
-        (entry.retry_at, entry.attempted_at) = (None, state.now);
-        self.by_ticket.insert(ticket, Some(entry));
-        Attempt { ticket, flow, caller, request }
+        entry.attempted_at = state.now;
+        let (caller, summary) = (entry.caller.clone(), entry.summary);
+        Attempt { origin, caller, checked: Checked { request, summary } }
     }
 
-    /// Takes the calls whose [next attempt](Calls::retry) is due.
+    /// Takes the calls whose [next attempt](Calls::attempt) is due.
     pub(super) fn take_due(&mut self, state: &State, tracker: &AvailabilityTracker) -> Vec<Ticket> {
         if self.retries.is_empty() {
             return Vec::new();
@@ -150,51 +123,46 @@ impl Calls {
         std::mem::replace(&mut self.retries, later).into_iter().map(|(_, ticket)| ticket).collect()
     }
 
-    pub(super) fn retry(&mut self, state: &State, ticket: Ticket) -> Option<Attempt> {
-        let entry = self.by_ticket.remove(&ticket)??;
-        Some(self.attempt(state, ticket, entry))
-    }
-
-    /// Returns the writes that have timed out, with their errors. The caller must release them.
+    /// Returns the writes that have timed out with an unknown outcome. The caller must release
+    /// them.
     ///
     /// A leader may never learn the fate of a proposal. A read has a deadline of its own, and a
     /// result that is being built is worth waiting for.
-    pub(super) fn expire(
-        &mut self,
-        state: &State,
-        writes: &Writes,
-        queries: &Queries,
-    ) -> Vec<(Ticket, Response)> {
+    pub(super) fn expire(&mut self, state: &State, records: &Records) -> Vec<Ticket> {
         if state.now < self.sweep_at {
             return Vec::new();
         }
-        let mut expired = Vec::new();
         let mut next = Instant::MAX;
-        for (ticket, entry) in &self.by_ticket {
-            let Some(NodeCall { call, .. }) = entry else { continue };
+        let expired = records.select(|Record { origin, stage }| {
+            let Some(NodeCall { call, .. }) = origin.call.as_deref() else { return false };
             if call.deadline() > state.now {
                 next = next.min(call.deadline());
-            } else if writes.contains(*ticket) {
-                // The queue is about to start the write, or to refuse it with a definite error.
-                next = state.now;
-            } else if call.may_be_executed() && !queries.contains(*ticket) {
-                expired.push((*ticket, Err(call.give_up())));
+                return false;
             }
-        }
+            match stage {
+                // The queue is about to start the write, or to refuse it with a definite error.
+                Stage::Queued(_) => {
+                    next = state.now;
+                    false
+                }
+                Stage::Answering(_) => false,
+                _ => call.may_be_executed(),
+            }
+        });
         self.sweep_at = next.max(state.now + state.config.timing.heartbeat_interval);
         expired
     }
 
-    /// Returns what to tell the client, unless its call goes on or has ended.
+    /// Returns what to tell the client of a call, unless the call is paused for another attempt.
     pub(super) fn on_response(
         &mut self,
         state: &State,
         tracker: &AvailabilityTracker,
-        ticket: Ticket,
+        records: &mut Records,
+        mut origin: Origin,
         response: Response,
     ) -> Option<Response> {
-        let Some(entry) = self.by_ticket.remove(&ticket) else { return Some(response) };
-        let mut entry = entry?;
+        let Some(entry) = origin.call.as_deref_mut() else { return Some(response) };
         // A client that retries by itself counts a lease's time from its request.
         let response = match response {
             Ok(reply) if entry.may_retry && entry.call.is_renewal() => {
@@ -204,32 +172,18 @@ impl Calls {
         };
         let response = match entry.call.on_response(state.now, response) {
             Next::Done(response) => response,
-            Next::Retry { same_node_at: at, .. } if self.may_retry(state, tracker, &entry, at) => {
+            Next::Retry { same_node_at: at, .. } if self.may_retry(state, tracker, entry, at) => {
                 if self.retries.is_empty() {
                     self.conditions = conditions(state, tracker);
                 }
-                self.retries.insert((at, ticket));
-                self.by_ticket.insert(ticket, Some(NodeCall { retry_at: Some(at), ..entry }));
+                self.retries.insert((at, origin.id.ticket));
+                records.park(origin, Stage::Paused { until: at });
                 return None;
             }
-            Next::Retry { .. } => {
-                let is_sent_away = entry.may_retry
-                    && !entry.call.may_be_executed()
-                    && tracker.current() == Availability::Unavailable;
-                Err(if is_sent_away {
-                    tracker.unavailable_error(state)
-                } else {
-                    entry.call.give_up()
-                })
-            }
+            Next::Retry { .. } => Err(give_up(state, tracker, entry)),
         };
-        self.sessions.release(entry.call);
+        self.end(&mut origin);
         Some(response)
-    }
-
-    /// Whether the response to this request would be discarded.
-    pub(super) fn is_abandoned(&self, ticket: Ticket) -> bool {
-        matches!(self.by_ticket.get(&ticket), Some(None))
     }
 
     /// A node that has no prospect of serving fails at once, so that its client tries another.
@@ -246,4 +200,12 @@ impl Calls {
             && tracker.leaderless_for(state) < state.config.timing.call_timeout()
             && self.retries.len() < state.config.limits.requests_max
     }
+}
+
+/// The error of a call that gets no further attempt.
+fn give_up(state: &State, tracker: &AvailabilityTracker, entry: &NodeCall) -> Error {
+    let is_sent_away = entry.may_retry
+        && !entry.call.may_be_executed()
+        && tracker.current() == Availability::Unavailable;
+    if is_sent_away { tracker.unavailable_error(state) } else { entry.call.give_up() }
 }

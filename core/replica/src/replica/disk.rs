@@ -59,15 +59,18 @@ impl Replica {
 
     pub(super) fn exceeds_cache(&self) -> bool {
         // The result of a job replaces the store, and would undo the eviction.
+        let store = &self.state.store;
         self.state.applying.is_none()
-            && self.state.store.values().exceeds_cache(self.storage.cache_bytes_max(&self.state))
+            && (store.caches_replaced()
+                || store.values().exceeds_cache(self.storage.cache_bytes_max(&self.state)))
     }
 
-    /// Evicts a bounded number of values, if the cache is too large.
+    /// Evicts a bounded number of values, if they have been replaced or the cache is too large.
     pub(super) fn shrink_cache(&mut self) {
         if self.exceeds_cache() {
             let bytes_max = self.storage.cache_bytes_max(&self.state);
             let count_max = self.state.config.limits.inline_work_max.max(1);
+            self.state.store.uncache_replaced(count_max);
             self.state.store.values_mut().shrink_cache(bytes_max, count_max);
         }
     }

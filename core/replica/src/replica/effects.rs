@@ -5,6 +5,7 @@ use crate::replica::fetches::Fetch;
 use crate::replica::histories::Recall;
 use crate::replica::jobs::Job;
 use crate::replica::message::Envelope;
+use crate::replica::read_view::ReadView;
 use crate::replica::storage::StorageTask;
 use raft_kv_consensus::{Compacted, Event, SnapshotMeta};
 use raft_kv_log::wal::{DiskWrite, LogRetention, Snapshot};
@@ -32,6 +33,9 @@ pub struct Effects {
     pub send: Vec<Envelope>,
     /// Responses to client requests.
     pub reply: Vec<(Ticket, Response)>,
+    /// The state for the reads behind each [barrier](crate::Input::Barrier) that has passed. The
+    /// driver answers them at once, on any thread, and then [releases](ReadView::release) it.
+    pub views: Vec<(Ticket, ReadView)>,
     /// Responses on watch streams. Those of one stream must be delivered in order.
     pub watch: Vec<(Ticket, WatchResponse)>,
     /// Long computations. The driver runs each, on any thread and in any order, and reports its

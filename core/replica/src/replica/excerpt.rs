@@ -6,7 +6,7 @@
 
 use crate::replica::state::State;
 use raft_kv_consensus::{Payload, Progress};
-use raft_kv_protocol::api::{Caller, Command, KeyRange};
+use raft_kv_protocol::api::{Batch, Caller, Command, KeyRange};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_protocol::request::{EntryContent, EntrySummary, FollowerProgress, LogExcerpt};
@@ -74,6 +74,7 @@ fn content(payload: &Payload, may_read: impl Fn(&Bytes) -> bool) -> EntryContent
         Payload::Noop => "no-op",
         Payload::Configuration(configuration) if configuration.is_joint() => "joint",
         Payload::Configuration(_) => "config",
+        Payload::Command(bytes) if Batch::of(bytes).is_some() => "batch",
         Payload::Command(bytes) => match Command::peek_key(bytes) {
             Some(key) if !may_read(&bytes.slice_ref(key)) => return EntryContent::Hidden,
             Some(key) => {

@@ -1,6 +1,7 @@
 //! What a driver tells a replica.
 
 use crate::replica::authentication::LoginSetup;
+use crate::replica::checked::Checked;
 use crate::replica::fetches::Fetched;
 use crate::replica::histories::Recall;
 use crate::replica::jobs::JobResult;
@@ -11,7 +12,6 @@ use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::api::{Caller, WatchRequest};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Incarnation, NodeId, Ticket, WriteSeq};
-use raft_kv_protocol::request::Request;
 use raft_kv_protocol::time::UnixTime;
 use raft_kv_store::fair::{Flow, Holder};
 
@@ -45,7 +45,7 @@ pub enum Input {
         /// Who sent the request, as verified by the driver.
         caller: Caller,
         /// The request.
-        request: Request,
+        request: Checked,
     },
     /// Like [`Input::Client`], for a client that does not retry. The node retries a read or a write
     /// for up to [`Timing::call_timeout`](raft_kv_protocol::config::Timing::call_timeout), and the
@@ -58,7 +58,16 @@ pub enum Input {
         /// Who sent the request, as verified by the driver.
         caller: Caller,
         /// The request.
-        request: Request,
+        request: Checked,
+    },
+    /// Stands for the [small reads](crate::ReadView::select) that have arrived so far. Either a
+    /// view for them appears in [`Effects::views`](crate::Effects::views), or the error of them all
+    /// in [`Effects::reply`](crate::Effects::reply).
+    Barrier {
+        /// The driver's ID for the barrier, from the same series as those of requests.
+        ticket: Ticket,
+        /// Whether the node retries it, as for [`Input::Call`].
+        is_call: bool,
     },
     /// The client of a request has gone. The node stops working on it, though a write may still
     /// take effect, and a response may still follow. If the driver uses

@@ -6,10 +6,10 @@
 //! [call](raft_kv_protocol::client::Call) repeats it with the same session.
 
 use crate::replica::PeerBody;
+use crate::replica::forwards::Forwards;
 use crate::replica::message::INQUIRY_LEN_MAX;
-use crate::replica::pending::{Origin, Pending};
+use crate::replica::records::{Records, RequestId};
 use crate::replica::state::State;
-use crate::replica::writes::Writes;
 use raft_kv_protocol::id::{NodeId, Ticket};
 use raft_kv_protocol::time::Instant;
 use std::collections::BTreeSet;
@@ -29,8 +29,8 @@ pub(super) struct Inquiries {
 
 impl Inquiries {
     /// When the next inquiry is due.
-    pub(super) fn deadline(&self, state: &State, pending: &Pending) -> Instant {
-        let Some((_, oldest)) = pending.forwards().next() else { return Instant::MAX };
+    pub(super) fn deadline(&self, state: &State, forwards: &Forwards) -> Instant {
+        let Some((_, oldest)) = forwards.unanswered().next() else { return Instant::MAX };
         oldest.sent_at.max(self.sent_at) + delay(state)
     }
 
@@ -39,7 +39,7 @@ impl Inquiries {
     pub(super) fn inquire(
         &mut self,
         state: &State,
-        pending: &Pending,
+        forwards: &Forwards,
         is_new: bool,
     ) -> Option<PeerBody> {
         self.sent_at = state.now;
@@ -48,7 +48,7 @@ impl Inquiries {
         } else {
             (state.now - delay(state), INQUIRY_TICKETS_MAX)
         };
-        let late = pending.forwards().take_while(|(_, forward)| forward.sent_at <= sent_by);
+        let late = forwards.unanswered().take_while(|(_, forward)| forward.sent_at <= sent_by);
         let tickets = Vec::from_iter(late.take(tickets_max).map(|(ticket, _)| *ticket));
         (!tickets.is_empty()).then_some(PeerBody::Inquire { tickets })
     }
@@ -59,20 +59,7 @@ fn delay(state: &State) -> Duration {
 }
 
 /// Those of the `tickets` of node `from` that this node is not working on.
-pub(super) fn lost(
-    from: NodeId,
-    tickets: Vec<Ticket>,
-    writes: &Writes,
-    pending: &Pending,
-) -> BTreeSet<Ticket> {
-    let mut lost = BTreeSet::from_iter(tickets);
-    lost.retain(|ticket| !writes.contains_forward(from, *ticket));
-    for origin in pending.write_origins() {
-        if let Origin::Peer { node, ticket, .. } = origin
-            && node == from
-        {
-            lost.remove(&ticket);
-        }
-    }
-    lost
+pub(super) fn lost(from: NodeId, tickets: Vec<Ticket>, records: &Records) -> BTreeSet<Ticket> {
+    let is_lost = |ticket: &Ticket| records.get(RequestId::of_peer(from, *ticket)).is_none();
+    tickets.into_iter().filter(is_lost).collect()
 }

@@ -8,6 +8,7 @@
 //! The same goes for anything that needs a [cold value](raft_kv_store::values). Small queries share
 //! a job for that, and do not wait for the large ones.
 
+use crate::replica::state::State;
 use crate::replica::storage::{BackfillMessage, RepairMessage, Request, backfill};
 use raft_kv_protocol::api::{Caller, Command, Outcome, Read, Receipt, Shape, Txn, TxnOutcome};
 use raft_kv_protocol::bytes::Bytes;
@@ -181,7 +182,7 @@ pub(super) struct Answer {
 }
 
 /// The result of [`Store::apply`].
-type Executed = (Index, Result<Outcome, Error>);
+pub(super) type Executed = (Index, Result<Outcome, Error>);
 
 /// Produces the response to a client without changing the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -266,6 +267,10 @@ impl Query {
 }
 
 impl JobSource {
+    pub(super) fn of(state: &State) -> Self {
+        Self { store: state.store.clone(), idle: state.idle(), limits: state.config.limits.clone() }
+    }
+
     /// How many bytes of cold values a job may keep without a reservation.
     fn unreserved_bytes(&self) -> usize {
         self.limits.inline_work_max.saturating_mul(UNRESERVED_FACTOR * BYTES_PER_UNIT)

@@ -18,7 +18,6 @@ use raft_kv_protocol::api::{Caller, LogPage, Point, Segment};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Index, Ticket};
 use raft_kv_protocol::request::Reply;
-use raft_kv_store::fair::Flow;
 use raft_kv_store::{ReadError, WorkBudget};
 use std::collections::VecDeque;
 
@@ -45,7 +44,6 @@ pub(super) struct PageEnds {
 #[derive(Clone, Debug)]
 pub(super) struct PageReader {
     pub(super) ticket: Ticket,
-    pub(super) flow: Flow,
     pub(super) caller: Caller,
     pub(super) after: Index,
 }

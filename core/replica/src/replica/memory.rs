@@ -5,7 +5,7 @@ use raft_kv_protocol::id::Revision;
 
 impl Replica {
     fn pinned_revision(&self) -> Revision {
-        let results = [self.pending.pinned_revision(), self.queries.pinned_revision()];
+        let results = [self.forwards.pinned_revision(), self.queries.pinned_revision()];
         let pinned = self.garbage.pinned_revision(&self.state, &self.watchers, results);
         self.storage.pinned_revision(&self.state).map_or(pinned, |journaled| journaled.min(pinned))
     }

@@ -8,6 +8,7 @@
 use crate::replica::admission::OVERLOADED;
 use crate::replica::jobs::{Built, Job, JobSource, Query, Reserved, Work};
 use crate::replica::log_reads::PageEnds;
+use crate::replica::records::{Deferred, Origin, Record, Records, Stage};
 use crate::replica::remainders::Remainders;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
@@ -17,16 +18,16 @@ use raft_kv_protocol::id::{Revision, Ticket};
 use raft_kv_protocol::request::{Reply, Response};
 use raft_kv_store::fair::{Demand, FairQueue, Flow, Holder, Slots};
 use raft_kv_store::{Accounts, ReadError, WorkBudget};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A job takes no further small query once they have this many comparisons and operations. A range
 /// is small if it returns no more items.
 const LOAD_ELEMENTS_MAX: usize = 64;
 
-/// The queries that could not be answered at once. One that is in no queue waits for memory.
+/// The turns of the queries that could not be answered at once. One that is in no queue waits for
+/// memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queries {
-    by_ticket: BTreeMap<Ticket, Deferred>,
     awaiting_loop: FairQueue<Ticket, ()>,
     awaiting_job: FairQueue<Ticket, Flow>,
     /// The small queries that need cold values, and the jobs that run such queries. Each job is
@@ -54,26 +55,20 @@ pub(super) struct Source<'a> {
     pub(super) state_checks: &'a StateChecks,
 }
 
-#[derive(Clone, Debug)]
-struct Deferred {
-    query: Query,
-    flow: Flow,
-    /// The compacted revision when the query was deferred.
-    compact_revision: Revision,
-    reserved: Reserved,
-    /// The count of a range, if the previous page has told it. The query then skips counting.
-    known_count: Option<u64>,
+/// The query of a request that waits for its result, and its flow.
+fn deferred(records: &Records, ticket: Ticket) -> Option<(&Deferred, Flow)> {
+    let Record { origin, stage: Stage::Answering(deferred) } = records.get(ticket)? else {
+        return None;
+    };
+    Some((deferred, origin.flow))
+}
+
+/// Whether a request waits for its result.
+pub(super) fn is_deferred(records: &Records, ticket: Ticket) -> bool {
+    deferred(records, ticket).is_some()
 }
 
 impl Queries {
-    pub(super) fn len(&self) -> usize {
-        self.by_ticket.len()
-    }
-
-    pub(super) fn contains(&self, ticket: Ticket) -> bool {
-        self.by_ticket.contains_key(&ticket)
-    }
-
     pub(super) fn has_work(&self) -> bool {
         !self.awaiting_loop.is_empty() || !self.built.is_empty()
     }
@@ -83,43 +78,63 @@ impl Queries {
         self.pins.first().map(|(revision, _)| *revision)
     }
 
-    /// Drops a query, and returns it if there was one. Cancels its job, unless others share
+    /// Ends the wait of a query, and returns it if there was one.
+    pub(super) fn take(
+        &mut self,
+        records: &mut Records,
+        ticket: Ticket,
+    ) -> Option<(Origin, Query)> {
+        let record = records.take_if(ticket, |stage| matches!(stage, Stage::Answering(_)))?;
+        let Record { origin, stage: Stage::Answering(deferred) } = record else { return None };
+        self.forget(ticket, &deferred);
+        Some((origin, deferred.query))
+    }
+
+    /// Drops the turns of a query that has lost its record. Cancels its job, unless others share
     /// that.
-    pub(super) fn remove(&mut self, ticket: Ticket) -> Option<Query> {
-        let deferred = self.by_ticket.remove(&ticket)?;
+    pub(super) fn forget(&mut self, ticket: Ticket, deferred: &Deferred) {
         self.cancelled.extend(self.jobs.contains(ticket).then_some(ticket));
         self.awaiting_loop.remove(ticket);
         self.awaiting_job.remove(ticket);
         self.awaiting_load.remove(ticket);
         self.pins.remove(&(deferred.compact_revision, ticket));
-        Some(deferred.query)
     }
 
-    fn insert(&mut self, ticket: Ticket, deferred: Deferred) {
-        if deferred.query.is_of_write() {
-            self.pins.insert((deferred.compact_revision, ticket));
+    fn defer(
+        &mut self,
+        state: &State,
+        records: &mut Records,
+        origin: Origin,
+        query: Query,
+        known_count: Option<u64>,
+    ) {
+        let compact_revision = state.store.compact_revision();
+        if query.is_of_write() {
+            self.pins.insert((compact_revision, origin.id.ticket));
         }
-        self.by_ticket.insert(ticket, deferred);
+        let deferred =
+            Deferred { query, compact_revision, reserved: Reserved::default(), known_count };
+        records.park(origin, Stage::Answering(Box::new(deferred)));
     }
 
-    fn await_job(&mut self, ticket: Ticket) {
-        if let Some(Deferred { query, flow, .. }) = self.by_ticket.get(&ticket) {
+    fn await_job(&mut self, records: &Records, ticket: Ticket) {
+        if let Some((Deferred { query, .. }, flow)) = deferred(records, ticket) {
             let shape = query.shape();
-            self.awaiting_job.push(ticket, *flow, shape.scans + shape.ranges, *flow);
+            self.awaiting_job.push(ticket, flow, shape.scans + shape.ranges, flow);
         }
     }
 
     /// Queues a query that needs a cold value.
-    fn await_load(&mut self, ticket: Ticket) {
-        let Some(Deferred { query, flow, reserved, .. }) = self.by_ticket.get(&ticket) else {
+    fn await_load(&mut self, records: &Records, ticket: Ticket) {
+        let Some((Deferred { query, reserved, .. }, flow)) = deferred(records, ticket) else {
             return;
         };
         let shape = query.shape();
         // The memory of a reservation is of no use to a job that others share.
         if shape.scans > 0 || reserved.items > 0 {
-            self.await_job(ticket);
+            self.await_job(records, ticket);
         } else {
-            self.awaiting_load.push(ticket, *flow, load_cost(shape), *flow);
+            self.awaiting_load.push(ticket, flow, load_cost(shape), flow);
         }
     }
 
@@ -139,75 +154,73 @@ impl Queries {
     }
 
     /// Returns the result of `query`, or leaves it to [`Queries::serve`] and a later state.
+    #[inline]
     pub(super) fn submit(
         &mut self,
         source: Source<'_>,
+        records: &mut Records,
         work: &mut Work,
-        ticket: Ticket,
-        flow: Flow,
+        origin: Origin,
         mut query: Query,
-    ) -> Option<Response> {
-        let state = source.state;
-        let compact_revision = state.store.compact_revision();
-        let mut known_count = None;
-        if let Query::Read(_, Read::Range(range)) = &mut query {
-            known_count = self.remainders.take(range);
-            range.skip_count |= known_count.is_some();
-        }
-        let reserved = Reserved::default();
-        let deferred = Deferred { query, flow, compact_revision, reserved, known_count };
-        let result = match &deferred.query {
+    ) -> Option<(Origin, Response)> {
+        let (state, ticket) = (source.state, origin.id.ticket);
+        let result = match &mut query {
             Query::Read(_, read) if !read.is_point_read() => {
-                self.insert(ticket, deferred);
-                self.await_loop(state, ticket);
+                let mut known_count = None;
+                if let Read::Range(range) = read {
+                    known_count = self.remainders.take(range);
+                    range.skip_count |= known_count.is_some();
+                }
+                self.defer(state, records, origin, query, known_count);
+                self.await_loop(state, records, ticket);
                 return None;
             }
             // Only a node that is behind may acknowledge a write that it has not applied, so this
             // result must not wait until the node serves again. It reads no keys.
-            query @ Query::TxnResult(_, it, _) if it.revision > state.store.revision() => {
+            Query::TxnResult(_, outcome, _) if outcome.revision > state.store.revision() => {
                 let run = |budget: &mut WorkBudget| {
                     query.run(&state.store, state.idle(), &state.config.limits, budget)
                 };
-                return Some(
-                    WorkBudget::unlimited(run).and_then(|step| step.reply.ok_or(OVERLOADED)),
-                );
+                let reply =
+                    WorkBudget::unlimited(run).and_then(|step| step.reply.ok_or(OVERLOADED));
+                return Some((origin, reply));
             }
-            _ => self.run_inline(source, work, &deferred),
+            _ => self.run_inline(source, work, &query, origin.flow),
         };
         match result {
             Ok(Built { reply: Some(reply), bytes, .. })
                 if bytes <= state.config.limits.small_reply_bytes_max =>
             {
-                Some(Ok(reply))
+                Some((origin, Ok(reply)))
             }
             result => {
-                self.insert(ticket, deferred);
-                self.on_result(ticket, result)
+                self.defer(state, records, origin, query, None);
+                self.on_result(records, ticket, result)
             }
         }
     }
 
     /// Queues a query for its turn on the main loop.
-    pub(super) fn await_loop(&mut self, state: &State, ticket: Ticket) {
-        let Some(Deferred { query, flow, .. }) = self.by_ticket.get(&ticket) else {
-            return;
-        };
+    pub(super) fn await_loop(&mut self, state: &State, records: &Records, ticket: Ticket) {
+        let Some((Deferred { query, .. }, flow)) = deferred(records, ticket) else { return };
         let shape = query.shape();
         let work_max = state.config.limits.inline_work_max;
         let cost = if shape.scans + shape.ranges > 0 { work_max } else { shape.elements };
-        self.awaiting_loop.push(ticket, *flow, cost, ());
+        self.awaiting_loop.push(ticket, flow, cost, ());
     }
 
+    #[inline]
     fn run_inline(
         &mut self,
         source: Source<'_>,
         work: &mut Work,
-        deferred: &Deferred,
+        query: &Query,
+        flow: Flow,
     ) -> Result<Built, ReadError> {
         let Source { state, page_ends, state_checks } = source;
         let before = work.0;
         let limits = &state.config.limits;
-        let result = work.run(limits, |budget| match &deferred.query {
+        let result = work.run(limits, |budget| match query {
             Query::Read(caller, Read::Log { after }) => {
                 page_ends.read(state, caller, *after, state_checks.confirmed(), budget)
             }
@@ -216,31 +229,40 @@ impl Queries {
                 result => result,
             },
         });
-        self.add_work(deferred.flow, work.0 - before);
+        self.add_work(flow, work.0 - before);
         result
     }
 
-    fn on_result(&mut self, ticket: Ticket, result: Result<Built, ReadError>) -> Option<Response> {
+    fn on_result(
+        &mut self,
+        records: &mut Records,
+        ticket: Ticket,
+        result: Result<Built, ReadError>,
+    ) -> Option<(Origin, Response)> {
         match result {
             Ok(built) => self.built.push((ticket, built)),
             // After corruption, the next job sees the undo history that remains.
-            Err(ReadError::OverBudget | ReadError::CorruptJournal(_)) => self.await_job(ticket),
-            Err(ReadError::Cold) => self.await_load(ticket),
-            Err(ReadError::CorruptValue(_)) => {
-                // A write has been executed, and its retry at another node gets the result.
-                let error = |query: Query| {
-                    if query.is_of_write() { Error::OutcomeUnknown } else { Error::CorruptValue }
-                };
-                return self.remove(ticket).map(|query| Err(error(query)));
+            Err(ReadError::OverBudget | ReadError::CorruptJournal(_)) => {
+                self.await_job(records, ticket);
             }
-            Err(ReadError::Failed(error)) => return self.remove(ticket).map(|_| Err(error)),
+            Err(ReadError::Cold) => self.await_load(records, ticket),
+            Err(ReadError::CorruptValue(_)) => {
+                let (origin, query) = self.take(records, ticket)?;
+                // A write has been executed, and its retry at another node gets the result.
+                let error =
+                    if query.is_of_write() { Error::OutcomeUnknown } else { Error::CorruptValue };
+                return Some((origin, Err(error)));
+            }
+            Err(ReadError::Failed(error)) => {
+                return self.take(records, ticket).map(|(origin, _)| (origin, Err(error)));
+            }
         }
         None
     }
 
     /// Frees the slot of the job for a large query. Its `work` counts even if the client has gone.
-    pub(super) fn end_job(&mut self, ticket: Ticket, work: usize) {
-        if let Some(flow) = self.jobs.release(ticket).filter(|_| !self.contains(ticket)) {
+    pub(super) fn end_job(&mut self, records: &Records, ticket: Ticket, work: usize) {
+        if let Some(flow) = self.jobs.release(ticket).filter(|_| !is_deferred(records, ticket)) {
             self.add_work(flow, work);
         }
     }
@@ -260,55 +282,54 @@ impl Queries {
     /// Handles the result of a job that has done `work`. Returns the response if it has failed.
     pub(super) fn on_answer(
         &mut self,
+        records: &mut Records,
         ticket: Ticket,
         result: Result<Built, ReadError>,
         work: usize,
-    ) -> Option<Response> {
-        self.add_work(self.by_ticket.get(&ticket)?.flow, work);
-        self.on_result(ticket, result)
+    ) -> Option<(Origin, Response)> {
+        self.add_work(deferred(records, ticket)?.1, work);
+        self.on_result(records, ticket, result)
     }
 
     /// Runs a bounded number of queries. Returns the failures, and the results that have room.
     pub(super) fn serve(
         &mut self,
         source: Source<'_>,
+        records: &mut Records,
         accounts: &mut dyn Accounts,
-    ) -> Vec<(Ticket, Response)> {
+    ) -> Vec<(Origin, Response)> {
         // Applying has had its own budget, so neither starves the other.
         let mut work = Work::default();
         let mut responses = Vec::new();
         while !work.is_exhausted(&source.state.config.limits)
             && let Some((ticket, ())) = self.awaiting_loop.pop()
         {
-            let deferred = self.by_ticket.remove(&ticket).expect("a queued query exists");
-            let result = self.run_inline(source, &mut work, &deferred);
-            self.by_ticket.insert(ticket, deferred);
-            responses.extend(self.on_result(ticket, result).map(|failure| (ticket, failure)));
+            let (deferred, flow) = deferred(records, ticket).expect("a queued query exists");
+            let result = self.run_inline(source, &mut work, &deferred.query, flow);
+            responses.extend(self.on_result(records, ticket, result));
         }
         for (ticket, built) in std::mem::take(&mut self.built) {
-            let reply = self.offer(source.state, ticket, built, accounts);
-            responses.extend(reply.map(|reply| (ticket, Ok(reply))));
+            let offered = self.offer(source.state, records, (ticket, built), accounts);
+            responses.extend(offered.map(|(origin, reply)| (origin, Ok(reply))));
         }
         self.work.drain(..).for_each(|(flow, units)| accounts.add_work(flow, units));
         responses
     }
 
     /// The job for the next queries, if a slot is free.
-    pub(super) fn start_job(&mut self, state: &State) -> Option<Job> {
-        let limits = &state.config.limits;
-        let source =
-            || JobSource { store: state.store.clone(), idle: state.idle(), limits: limits.clone() };
-        if let Some(queries) = self.next_load(limits.query_jobs_max + 1) {
-            return Some(Job::load(source(), queries));
+    pub(super) fn start_job(&mut self, state: &State, records: &Records) -> Option<Job> {
+        let slots = state.config.limits.query_jobs_max;
+        if let Some(queries) = self.next_load(records, slots + 1) {
+            return Some(Job::load(JobSource::of(state), queries));
         }
-        let ticket = self.next_job(limits.query_jobs_max)?;
-        let Deferred { query, reserved, .. } = self.by_ticket[&ticket].clone();
-        Some(Job::query(source(), ticket, query, reserved))
+        let ticket = self.next_job(slots)?;
+        let (Deferred { query, reserved, .. }, _) = deferred(records, ticket)?;
+        Some(Job::query(JobSource::of(state), ticket, query.clone(), *reserved))
     }
 
     /// The next small queries for which one of `slots` is free. They are of one tenant, so that
     /// nobody waits for another's reads.
-    fn next_load(&mut self, slots: usize) -> Option<Vec<(Ticket, Query)>> {
+    fn next_load(&mut self, records: &Records, slots: usize) -> Option<Vec<(Ticket, Query)>> {
         let has_room = |(_, flow): &(Ticket, &Flow)| self.loads.has_room(flow.tenant, slots);
         let (first, &flow) = self.awaiting_load.heads().find(has_room)?;
         self.loads.take(first, flow);
@@ -318,7 +339,7 @@ impl Queries {
             && let Some((ticket, _)) = self.awaiting_load.head_of(flow.tenant)
         {
             self.awaiting_load.serve(ticket);
-            let query = self.by_ticket[&ticket].query.clone();
+            let query = deferred(records, ticket).expect("a queued query exists").0.query.clone();
             elements += load_cost(query.shape());
             queries.push((ticket, query));
         }
@@ -329,14 +350,12 @@ impl Queries {
     fn offer(
         &mut self,
         state: &State,
-        ticket: Ticket,
-        built: Built,
+        records: &mut Records,
+        (ticket, Built { reply, bytes, items }): (Ticket, Built),
         accounts: &mut dyn Accounts,
-    ) -> Option<Reply> {
-        let deferred = self.by_ticket.get_mut(&ticket)?;
-        let Built { reply, bytes, items } = built;
-        let holder = Holder::Reply(ticket);
-        let flow = deferred.flow;
+    ) -> Option<(Origin, Reply)> {
+        let (&mut Origin { flow, .. }, deferred) = records.get_mut(ticket)?;
+        let (holder, deferred) = (Holder::Reply(ticket), deferred?);
         deferred.reserved = Reserved { items, bytes };
         if bytes > state.config.limits.small_reply_bytes_max
             && !accounts.reserve(Demand { holder, flow, bytes, revision_bytes: 0, may_wait: true })
@@ -345,37 +364,35 @@ impl Queries {
         }
         let known_count = deferred.known_count;
         let Some(mut reply) = reply else {
-            self.await_job(ticket);
+            self.await_job(records, ticket);
             return None;
         };
-        if let (Some(Query::Read(_, Read::Range(mut range))), Reply::Range(page)) =
-            (self.remove(ticket), &mut reply)
-        {
+        let (origin, query) = self.take(records, ticket)?;
+        if let (Query::Read(_, Read::Range(mut range)), Reply::Range(page)) = (query, &mut reply) {
             if let Some(count) = known_count {
                 (page.count, range.skip_count) = (count, false);
             }
             self.remainders.remember(&range, page);
         }
-        Some(reply)
+        Some((origin, reply))
     }
 
-    /// Drops all queries, and returns each with whether it is the result of a write.
-    pub(super) fn take_all(&mut self) -> Vec<(Ticket, bool)> {
-        let tickets = Vec::from_iter(self.by_ticket.keys().copied());
+    /// Ends the waits of all queries.
+    pub(super) fn take_all(&mut self, records: &mut Records) -> Vec<(Origin, Query)> {
         self.built.clear();
-        let take = |ticket| Some((ticket, self.remove(ticket)?.is_of_write()));
-        tickets.into_iter().filter_map(take).collect()
+        let tickets = records.select(|record| matches!(record.stage, Stage::Answering(_)));
+        tickets.into_iter().filter_map(|ticket| self.take(records, ticket)).collect()
     }
 
-    /// Drops the queries that depend on a job, and returns them as [`Queries::take_all`] does.
-    pub(super) fn take_blocked(&mut self) -> Vec<(Ticket, bool)> {
-        let is_blocked = |ticket: &Ticket| {
-            !self.awaiting_loop.contains(*ticket)
-                && self.built.iter().all(|(built, _)| built != ticket)
-        };
-        let tickets = Vec::from_iter(self.by_ticket.keys().copied().filter(is_blocked));
-        let take = |ticket| Some((ticket, self.remove(ticket)?.is_of_write()));
-        tickets.into_iter().filter_map(take).collect()
+    /// Ends the waits of the queries that depend on a job.
+    pub(super) fn take_blocked(&mut self, records: &mut Records) -> Vec<(Origin, Query)> {
+        let tickets = records.select(|Record { origin, stage }| {
+            let ticket = origin.id.ticket;
+            matches!(stage, Stage::Answering(_))
+                && !self.awaiting_loop.contains(ticket)
+                && self.built.iter().all(|(built, _)| *built != ticket)
+        });
+        tickets.into_iter().filter_map(|ticket| self.take(records, ticket)).collect()
     }
 }
 

@@ -1,91 +1,98 @@
 //! Completes or fails the requests that are pending.
 
 use crate::replica::admission::OVERLOADED;
-use crate::replica::jobs::Query;
+use crate::replica::forwards::{self, Forward};
+use crate::replica::jobs::{JobSource, Query};
 use crate::replica::log_reads::{self, PageReader};
-use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward};
 use crate::replica::queries::Source;
+use crate::replica::records::{ClientRead, ClientWrite, Origin, Record, RequestId, Stage};
+use crate::replica::storage::CloneHolder;
 use crate::replica::writes::Waiting;
-use crate::replica::{PeerBody, Replica};
+use crate::replica::{PeerBody, ReadView, Replica};
 use raft_kv_consensus::{Entry, Hint};
 use raft_kv_log::wal::LogRange;
 use raft_kv_protocol::api::{Command, LeaseInfo, Outcome, Read, Write};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{EntryId, Ticket};
 use raft_kv_protocol::request::{Applied, Reply, Response};
-use raft_kv_store::fair::Flow;
 use raft_kv_store::{Accounts, Store};
 
 impl Replica {
-    /// Serves the confirmed reads whose read index has been applied.
+    /// Serves the reads whose barriers have passed.
     pub(super) fn serve_reads(&mut self) {
         if self.state.store.awaits_first_revision() {
             return;
         }
-        let mut ready = self.pending.take_ready_reads(self.state.applied.index).into_iter();
-        for count in 0.. {
-            if count % Store::PREFETCH_BATCH == 0 {
-                let batch = ready.as_slice().iter().take(Store::PREFETCH_BATCH);
-                self.state.store.prefetch(
-                    &self.state.config.limits,
-                    batch.filter_map(|(_, command)| command.key()),
-                );
+        while let Some(tickets) = self.barriers.take_passed(self.state.applied.index) {
+            for tickets in tickets.chunks(Store::PREFETCH_BATCH) {
+                let key = |ticket: &Ticket| match &self.records.get(*ticket)?.stage {
+                    Stage::Reading(ClientRead::Read(_, read)) => read.key(),
+                    _ => None,
+                };
+                self.state
+                    .store
+                    .prefetch(&self.state.config.limits, tickets.iter().filter_map(key));
+                for ticket in tickets {
+                    if let Some(Record { origin, stage: Stage::Reading(read) }) =
+                        self.records.take(*ticket)
+                    {
+                        self.serve_read(origin, read);
+                    }
+                }
             }
-            let Some((origin, read)) = ready.next() else { break };
-            self.serve_read(origin, read);
         }
     }
 
     pub(super) fn serve_read(&mut self, origin: Origin, read: ClientRead) {
-        // Peers forward only writes.
-        let Origin::Client(ticket, flow) = origin else { return };
+        let ticket = origin.id.ticket;
         match read {
+            _ if origin.is_barrier => {
+                let source = self.storage.clones.allows_new().then(|| {
+                    self.storage.clones.register(CloneHolder::Job);
+                    Box::new(JobSource::of(&self.state))
+                });
+                self.effects.views.push((ticket, ReadView(source)));
+            }
             ClientRead::Read(caller, Read::Log { after: Some(after) })
                 if log_reads::is_on_disk(&self.state, &caller, after) =>
             {
-                let reader = PageReader { ticket, flow, caller, after };
-                match self.page_ends.begin_fetch(&self.state, reader) {
-                    Some(fetch) => self.effects.fetches.push(fetch),
-                    None => self.reply(ticket, Err(OVERLOADED)),
-                }
+                let reader = PageReader { ticket, caller, after };
+                let Some(fetch) = self.page_ends.begin_fetch(&self.state, reader) else {
+                    return self.respond(origin, Err(OVERLOADED));
+                };
+                self.effects.fetches.push(fetch);
+                self.records.park(origin, Stage::Fetching);
             }
-            ClientRead::Read(caller, read) => {
-                self.run_query(ticket, flow, Query::Read(caller, read));
-            }
-            // The call has timed out, and later writes may have begun.
-            ClientRead::Permission { .. } if self.calls.is_abandoned(ticket) => {
-                self.calls.cancel(ticket, false);
-            }
-            ClientRead::Permission { command, count_replicas } => {
-                self.recheck_write(origin, *command, count_replicas);
-            }
+            ClientRead::Read(caller, read) => self.run_query(origin, Query::Read(caller, read)),
+            ClientRead::Permission(write) => self.recheck_write(origin, write),
         }
     }
 
     /// Continues a read of the log, now that the driver has read its entries from the disk.
     pub(super) fn serve_page(&mut self, range: LogRange, entries: Vec<Entry>) {
-        if let Some(PageReader { ticket, flow, caller, after }) =
+        if let Some(PageReader { ticket, caller, after }) =
             self.page_ends.on_fetched(range, entries)
+            && let Some(Record { origin, .. }) = self.records.take(ticket)
         {
-            self.run_query(ticket, flow, Query::Read(caller, Read::Log { after: Some(after) }));
+            self.run_query(origin, Query::Read(caller, Read::Log { after: Some(after) }));
         }
     }
 
     /// Decides on a write that was not permitted when it arrived. The store now has every change
     /// that was acknowledged by then, so a refusal is linearizable without a log entry.
-    fn recheck_write(&mut self, origin: Origin, command: Command, count_replicas: bool) {
+    fn recheck_write(&mut self, origin: Origin, write: Box<ClientWrite>) {
+        let command = &write.command;
         let Err(reason) = self.state.store.authorize_write(&command.caller, &command.write) else {
-            if self.pending.non_read_count() + self.writes.len()
-                >= self.state.config.limits.requests_max
-            {
+            if self.is_full_of_writes() {
                 return self.respond(origin, Err(OVERLOADED));
             }
-            let write = Waiting::new(&self.state, origin, command, count_replicas);
-            return self.writes.submit_later(write);
+            let waiting = Waiting::new(&self.state, origin.flow, &write);
+            self.writes.submit_later(origin.id, origin.flow, waiting);
+            return self.records.park(origin, Stage::Queued(write));
         };
         // The caller may have lost the permission after an earlier attempt was executed. Such a
         // retry gets the same response as from `Store::apply`.
-        let Command { session, write, caller, .. } = command;
+        let Command { session, write, caller, .. } = write.command;
         let session = session.filter(|_| self.state.store.auth().require_login(&caller).is_ok());
         match session.and_then(|session| self.state.store.cached_outcome(&session, &caller, &write))
         {
@@ -98,25 +105,23 @@ impl Replica {
     }
 
     /// Responds with the result of `query`, at once or from a later state.
-    fn run_query(&mut self, ticket: Ticket, flow: Flow, query: Query) {
-        if self.calls.is_abandoned(ticket) {
-            return self.calls.cancel(ticket, false);
-        }
-        let Self { state, page_ends, state_checks, queries, work, .. } = self;
+    #[inline]
+    fn run_query(&mut self, origin: Origin, query: Query) {
+        let Self { state, page_ends, state_checks, queries, records, work, .. } = self;
         let source = Source { state, page_ends, state_checks };
-        if let Some(response) = queries.submit(source, work, ticket, flow, query) {
-            self.reply(ticket, response);
+        if let Some((origin, response)) = queries.submit(source, records, work, origin, query) {
+            self.respond(origin, response);
         }
     }
 
     pub(super) fn serve_queries(&mut self, accounts: &mut dyn Accounts) {
-        let Self { state, page_ends, state_checks, queries, .. } = self;
+        let Self { state, page_ends, state_checks, queries, records, .. } = self;
         let source = Source { state, page_ends, state_checks };
-        for (ticket, response) in queries.serve(source, accounts) {
-            self.reply(ticket, response);
+        for (origin, response) in queries.serve(source, records, accounts) {
+            self.respond(origin, response);
         }
         while self.storage.clones.allows_new()
-            && let Some(job) = self.queries.start_job(&self.state)
+            && let Some(job) = self.queries.start_job(&self.state, &self.records)
         {
             self.start_job(job);
         }
@@ -124,30 +129,29 @@ impl Replica {
 
     /// Handles the end of a query's wait for memory.
     pub(super) fn on_room_for_reply(&mut self, ticket: Ticket, result: Result<(), Error>) {
-        let Err(error) = result else { return self.queries.await_loop(&self.state, ticket) };
-        if let Some(query) = self.queries.remove(ticket) {
+        let Err(error) = result else {
+            return self.queries.await_loop(&self.state, &self.records, ticket);
+        };
+        if let Some((mut origin, query)) = self.queries.take(&mut self.records, ticket) {
             // The node must not retry: that would keep the memory which is in the way.
-            self.calls.cancel(ticket, false);
-            self.effects.reply.push((ticket, Err(query.omitted(error))));
+            self.calls.end(&mut origin);
+            self.respond(origin, Err(query.omitted(error)));
         }
     }
 
     /// Responds to a write that has been applied. A client gets the full reply.
+    #[inline]
     pub(super) fn complete_write(&mut self, origin: Origin, applied: Applied, write: Write) {
-        let ticket = match origin {
-            Origin::Client(ticket, _) => ticket,
-            Origin::Peer { node, ticket, .. } => {
-                return self.send(node, PeerBody::Forwarded { ticket, response: Ok(applied) });
-            }
-        };
+        if let RequestId { peer: Some(node), ticket } = origin.id {
+            return self.send(node, PeerBody::Forwarded { ticket, response: Ok(applied) });
+        }
+        if origin.is_abandoned {
+            return;
+        }
         let response = match (applied.outcome, write) {
             (Outcome::Txn(outcome), Write::Txn(txn)) => {
                 let receipt = outcome.receipt(applied.index, applied.replicas);
-                return self.run_query(
-                    ticket,
-                    origin.flow(),
-                    Query::TxnResult(txn, outcome, receipt),
-                );
+                return self.run_query(origin, Query::TxnResult(txn, outcome, receipt));
             }
             // The outcome is the cached one of a different kind of write with the same digest.
             (Outcome::Txn(_), _) | (_, Write::Txn(_)) => Err(Error::SequencePassed),
@@ -163,7 +167,38 @@ impl Replica {
             }
             (Outcome::Done { revision }, _) => Ok(Reply::Done { revision }),
         };
-        self.reply(ticket, response);
+        self.respond(origin, response);
+    }
+
+    /// Responds to the writes whose replicas have been counted, or can no longer be.
+    pub(super) fn complete_counts(&mut self) {
+        for (id, replicas) in self.replica_counts.finish(&self.state) {
+            if let Some(Record { origin, stage: Stage::Counting(counted) }) = self.records.take(id)
+            {
+                let (applied, txn) = *counted;
+                self.complete_write(origin, Applied { replicas, ..applied }, Write::Txn(txn));
+            }
+        }
+    }
+
+    /// Handles the leader's response to the write that was forwarded under `ticket`.
+    pub(super) fn on_forward_response(&mut self, ticket: Ticket, response: Result<Applied, Error>) {
+        let Some(forward) = self.forwards.take(ticket) else { return };
+        let Some(Record { origin, stage: Stage::Forwarded { slot, write, .. } }) =
+            self.records.take(forward.client)
+        else {
+            unreachable!("a forwarded write has a record");
+        };
+        match response {
+            Ok(applied) => {
+                self.forwards.confirm(forward, applied.index);
+                self.records.park(origin, Stage::Confirmed { slot, write, applied });
+            }
+            Err(error) => {
+                let error = forwards::failure(error, self.state.config.no_duplicates);
+                self.respond(origin, Err(error));
+            }
+        }
     }
 
     /// Responds to the forwarded writes that this node has now applied itself.
@@ -175,18 +210,20 @@ impl Replica {
         let is_blocked = has_state && self.tracker.is_apply_blocked(&self.state);
         let now = self.state.now;
         while !self.work.is_exhausted(&self.state.config.limits) {
-            let is_applied =
-                has_state && self.pending.has_confirmed_forward(self.state.applied.index);
-            let is_due =
-                |forward: &PendingForward| is_applied || is_blocked || forward.deadline <= now;
-            let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
-            let PendingForward { ticket, flow, write, leader, .. } = confirmed.forward;
+            let is_applied = has_state && self.forwards.has_confirmed(self.state.applied.index);
+            let is_due = |forward: &Forward| is_applied || is_blocked || forward.deadline <= now;
+            let Some(forward) = self.forwards.take_confirmed(is_due) else { return };
+            let Some(Record { origin, stage: Stage::Confirmed { write, applied, .. } }) =
+                self.records.take(forward.client)
+            else {
+                unreachable!("a confirmed write has a record");
+            };
             if is_applied || is_blocked {
                 let (index, term) = self.state.acknowledged;
-                self.state.acknowledged = (index.max(confirmed.applied.index), term.max(leader.1));
-                self.complete_write(Origin::Client(ticket, flow), confirmed.applied, write);
+                self.state.acknowledged = (index.max(applied.index), term.max(forward.leader.1));
+                self.complete_write(origin, applied, write);
             } else {
-                self.reply(ticket, Err(Error::OutcomeUnknown));
+                self.respond(origin, Err(Error::OutcomeUnknown));
             }
         }
     }
@@ -194,97 +231,101 @@ impl Replica {
     /// Resolves pending requests that have timed out, or that cannot complete because the leader
     /// has changed.
     pub(super) fn expire_requests(&mut self) {
-        for ticket in self.pending.take_released_reads() {
-            self.calls.cancel(ticket, false);
-        }
-        if self.pending.read_count() == 0 && self.pending.non_read_count() == 0 {
-            return;
-        }
-        let hint = self.state.raft.leader();
-        let is_leader = hint == Some(self.state.config.id);
-        let current_leader = hint.map(|leader| (leader, self.state.raft.term()));
+        let (hint, leadership) = (self.state.raft.leader(), self.state.leadership());
+        let is_leader = self.state.is_leader();
+        let is_blocked = self.tracker.is_apply_blocked(&self.state);
         if !is_leader {
             // A deposed leader cannot know the outcome of what it has not committed.
             let state = &self.state;
-            let can_apply = !self.tracker.is_apply_blocked(state) && !self.is_diverged();
+            let can_apply = !is_blocked && !self.is_diverged();
             let will_apply =
                 |id: EntryId| can_apply && id.index > state.applied.index && state.is_committed(id);
-            for origin in self.pending.take_proposed(will_apply) {
+            let writes = self.proposals.take_doubtful(will_apply);
+            let others = self.administration.take_proposed(will_apply);
+            for id in writes.into_iter().chain(others.into_iter().map(RequestId::from)) {
+                self.respond_to(id, Err(Error::OutcomeUnknown));
+            }
+            self.complete_counts();
+        }
+        for ticket in self.barriers.take_expired(leadership.filter(|_| !is_blocked), self.state.now)
+        {
+            let error = if is_leader { Error::NoQuorum } else { Error::NotLeader { hint } };
+            self.respond_to(ticket, Err(error));
+        }
+        for client in self.forwards.expired(leadership, self.state.now) {
+            if let Some(Record { origin, stage: Stage::Forwarded { ticket, .. } }) =
+                self.records.take(client)
+            {
+                self.withdraw(ticket);
                 self.respond(origin, Err(Error::OutcomeUnknown));
             }
-            for PendingCount { origin, applied, txn, .. } in self.pending.take_counts() {
-                // The write succeeded, but only a leader can count its replicas.
-                self.complete_write(origin, applied, Write::Txn(txn));
-            }
         }
-        let read_leader = current_leader.filter(|_| !self.tracker.is_apply_blocked(&self.state));
-        for origin in self.pending.take_expired_reads(read_leader, self.state.now) {
-            let error = if is_leader { Error::NoQuorum } else { Error::NotLeader { hint } };
-            self.respond(origin, Err(error));
-        }
-        for ticket in self.pending.expired_forwards(current_leader, self.state.now) {
-            self.withdraw(ticket);
-            self.reply(ticket, Err(Error::OutcomeUnknown));
-        }
-        if self.state.now >= self.inquiries.deadline(&self.state, &self.pending) {
-            if let Some(inquiry) = self.inquiries.inquire(&self.state, &self.pending, false) {
+        if self.state.now >= self.inquiries.deadline(&self.state, &self.forwards) {
+            if let Some(inquiry) = self.inquiries.inquire(&self.state, &self.forwards, false) {
                 self.send_to_leader(inquiry);
             }
             // A leader that is working on the writes says nothing, and nor does one that is deaf.
             self.hint(Hint::ProbeLeader);
         }
-        for (origin, response) in self.pending.finish_transfers(&self.state) {
-            self.respond(origin, response);
+        for (ticket, response) in self.administration.finish_transfers(&self.state) {
+            self.respond_to(ticket, response);
         }
     }
 
     /// Responds to the changes of the membership that have been committed.
     pub(super) fn complete_changes(&mut self) {
-        while let Some((origin, reply)) = self.pending.take_committed_change(&self.state) {
-            self.respond(origin, Ok(reply));
+        while let Some((ticket, reply)) = self.administration.take_committed_change(&self.state) {
+            self.respond_to(ticket, Ok(reply));
         }
     }
 
     /// Fails the queries that wait for a slow disk, because another node would answer sooner.
     pub(super) fn abandon_blocked_queries(&mut self) {
-        for (ticket, is_of_write) in self.queries.take_blocked() {
-            let error = if is_of_write { Error::OutcomeUnknown } else { Error::Unavailable };
-            self.reply(ticket, Err(error));
+        for (origin, query) in self.queries.take_blocked(&mut self.records) {
+            let error =
+                if query.is_of_write() { Error::OutcomeUnknown } else { Error::Unavailable };
+            self.respond(origin, Err(error));
         }
     }
 
     /// Fails the requests that wait for the store of a node that has diverged.
     pub(super) fn abandon_requests(&mut self) {
-        for (ticket, _) in self.queries.take_all() {
-            self.reply(ticket, Err(Error::OutcomeUnknown));
+        for (origin, _) in self.queries.take_all(&mut self.records) {
+            self.respond(origin, Err(Error::OutcomeUnknown));
         }
-        while let Some(confirmed) = self.pending.take_confirmed_forward(|_| true) {
-            self.reply(confirmed.forward.ticket, Err(Error::OutcomeUnknown));
+        while let Some(forward) = self.forwards.take_confirmed(|_| true) {
+            self.respond_to(forward.client, Err(Error::OutcomeUnknown));
         }
     }
 
     /// Refuses all waiting writes, because the node has stopped or has no state.
     pub(super) fn abandon_writes(&mut self) {
-        while let Some(write) = self.writes.pop() {
-            self.respond(write.origin, Err(Error::NotLeader { hint: None }));
+        while let Some(id) = self.writes.pop() {
+            self.respond_to(id, Err(Error::NotLeader { hint: None }));
         }
     }
 
-    /// Sends `response` to the client or to the forwarding peer.
+    /// Ends the wait of a request with `response`, unless its client has gone.
+    pub(super) fn respond_to(&mut self, id: impl Into<RequestId>, response: Response) {
+        if let Some(Record { origin, .. }) = self.records.take(id) {
+            self.respond(origin, response);
+        }
+    }
+
+    /// Sends `response` to the forwarding peer, or to the client unless its call goes on.
+    #[inline]
     pub(super) fn respond(&mut self, origin: Origin, response: Response) {
-        match origin {
-            Origin::Client(ticket, _) => self.reply(ticket, response),
-            Origin::Peer { node, ticket, .. } => {
-                // Peers forward only writes, whose success `complete_write` reports.
-                let response = response.and(Err(Error::OutcomeUnknown));
-                self.send(node, PeerBody::Forwarded { ticket, response });
-            }
+        let RequestId { peer, ticket } = origin.id;
+        if let Some(node) = peer {
+            // Peers forward only writes, whose success `complete_write` reports.
+            let response = response.and(Err(Error::OutcomeUnknown));
+            self.send(node, PeerBody::Forwarded { ticket, response });
+        } else if origin.call.is_some() {
+            let Self { state, tracker, records, calls, .. } = self;
+            let response = calls.on_response(state, tracker, records, origin, response);
+            self.effects.reply.extend(response.map(|response| (ticket, response)));
+        } else if !origin.is_abandoned {
+            self.effects.reply.push((ticket, response));
         }
-    }
-
-    /// Sends `response` to a client of this node, unless its call goes on or has ended.
-    pub(super) fn reply(&mut self, ticket: Ticket, response: Response) {
-        let response = self.calls.on_response(&self.state, &self.tracker, ticket, response);
-        self.effects.reply.extend(response.map(|response| (ticket, response)));
     }
 }

@@ -39,6 +39,11 @@ impl State {
         self.is_leader() && self.applied.term == self.raft.term()
     }
 
+    /// The leader and its term, if it is known.
+    pub(super) fn leadership(&self) -> Option<(NodeId, Term)> {
+        self.raft.leader().map(|leader| (leader, self.raft.term()))
+    }
+
     /// The leader, if it is known and is another node.
     pub(super) fn remote_leader(&self) -> Option<NodeId> {
         self.raft.leader().filter(|leader| *leader != self.config.id)

@@ -4,6 +4,7 @@ use crate::replica::{Availability, Freshness, Replica};
 use raft_kv_consensus::{DiskHealth, NotReady, Progress, Raft, SnapshotMeta};
 use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::announcement::Standing;
+use raft_kv_protocol::api::Alarm;
 use raft_kv_protocol::config::Limits;
 use raft_kv_protocol::error::Limit;
 use raft_kv_protocol::id::{Incarnation, Index, NodeId};
@@ -16,8 +17,34 @@ use raft_kv_store::journal::undo::UndoSettings;
 use raft_kv_store::values::CorruptFile;
 use std::time::Duration;
 
+/// The few parts of a [`Status`] that probes ask for all the time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Overview {
+    /// See [`Status::commit_index`].
+    pub commit_index: Index,
+    /// See [`Status::store`].
+    pub store: StoreStatus,
+    /// Whether the node's disk is [full](DiskHealth::Full).
+    pub is_disk_full: bool,
+    /// See [`Status::alarms`].
+    pub alarms: Vec<Alarm>,
+    /// The members whose state has differed from that of the others.
+    pub suspects: Vec<NodeId>,
+}
+
 /// Read-only accessors.
 impl Replica {
+    /// What a driver publishes, so that probes need not wait for its loop.
+    pub fn overview(&self) -> Overview {
+        Overview {
+            commit_index: self.state.raft.commit_index(),
+            store: self.store_status(),
+            is_disk_full: self.disk_health() == DiskHealth::Full,
+            alarms: self.state.store.alarms().collect(),
+            suspects: self.state_checks.status(&self.state).suspects,
+        }
+    }
+
     /// What the node's announcements depend on.
     pub fn standing(&self) -> Standing<'_> {
         let raft = &self.state.raft;

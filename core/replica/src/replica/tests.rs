@@ -2,6 +2,7 @@
 
 mod admission;
 mod backfill;
+mod batches;
 mod cluster;
 mod cold_work;
 mod excerpt;
@@ -59,8 +60,10 @@ pub(super) fn encode(write: Write) -> Vec<u8> {
 fn submit(replica: &mut Replica, request: impl Into<Request>) {
     let flow = Flow::default();
     let caller = Caller::Anonymous;
-    let request = request.into();
-    replica.step(replica.state.now, Input::Client { ticket: Ticket(1), flow, caller, request });
+    let request = request.into().into();
+    let mut tickets = (1..).map(Ticket);
+    let ticket = tickets.find(|ticket| replica.records.get(*ticket).is_none()).unwrap();
+    replica.step(replica.state.now, Input::Client { ticket, flow, caller, request });
 }
 
 /// Completes the disk writes until `is_done`, or until there are none. Returns the last response.
@@ -142,6 +145,7 @@ fn congested() -> Replica {
     let mut replica = elected(Vec::new());
     run(&mut replica, |_| false);
     submit(&mut replica, set("a"));
+    assert!(replica.effects().write.is_some());
     replica
         .step(replica.state.now + replica.state.config.timing.request_timeout * 3 / 4, Input::Wake);
     assert!(replica.state.raft.inspect().is_congested(replica.state.now));
@@ -166,6 +170,7 @@ fn congested_leader_takes_renewals_but_only_one_delete() {
     let mut entries_for_three = |write: Write| {
         let before = replica.state.raft.log().last_index();
         (0..3).for_each(|_| submit(&mut replica, write.clone()));
+        replica.propose_batch();
         replica.state.raft.log().last_index().0 - before.0
     };
     assert_eq!(entries_for_three(set("a")), 0);

@@ -6,7 +6,6 @@
 //! in common. After that, only [`Request::Finalize`] raises it, so until then every node can go
 //! back to its old build. It never goes down.
 
-use crate::replica::pending::Origin;
 use crate::replica::state::State;
 use raft_kv_consensus::Change;
 use raft_kv_protocol::api::{CLUSTER_VERSION_MAX, Settings, Write};
@@ -104,12 +103,12 @@ impl Versions {
     pub(super) fn check(
         &self,
         state: &State,
-        origin: Origin,
+        is_of_client: bool,
         request: &Request,
     ) -> Result<(), Error> {
         match request {
             // The forwarding node has checked it, and may have applied more than this one.
-            Request::Write { .. } if matches!(origin, Origin::Peer { .. }) => Ok(()),
+            Request::Write { .. } if !is_of_client => Ok(()),
             Request::Write { write, .. } => check_write(write.version(), state.cluster_version())
                 .map_err(
                     |error| if state.has_complete_state() { error } else { Error::Incomplete },

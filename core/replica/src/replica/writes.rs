@@ -16,12 +16,13 @@
 //! The leader also *paces* each tenant's puts, so that they take about a second to replace the
 //! whole history. Otherwise one writer in a full store would fail every paged list as compacted.
 
-use crate::replica::pending::{Origin, Pending, Slot};
+use crate::replica::checked::Summary;
+use crate::replica::records::{ClientWrite, Records, RequestId, Slot};
 use crate::replica::state::State;
 use crate::replica::storage::Backpressure;
-use raft_kv_protocol::api::{Command, Shape, Write};
-use raft_kv_protocol::error::{Error, Limit};
-use raft_kv_protocol::id::{NodeId, Term, Ticket};
+use raft_kv_protocol::api::{Shape, Write};
+use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::request::{Wait, Waits};
 use raft_kv_protocol::time::{Instant, micros};
 use raft_kv_store::fair::{FairQueue, Flow};
@@ -62,10 +63,10 @@ enum Lane {
     LargeValues,
 }
 
-/// The writes that wait for the window, by their forwarding node and ticket.
+/// The writes that wait for the window.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writes {
-    queue: FairQueue<(Option<NodeId>, Ticket), Waiting>,
+    queue: FairQueue<RequestId, Waiting>,
     /// When to look for writes that have waited too long.
     sweep_at: Instant,
     /// The cost of the queued writes of each forwarding node.
@@ -85,18 +86,16 @@ pub(super) struct Writes {
 #[derive(Clone, Copy)]
 pub(super) struct Load<'a> {
     pub(super) state: &'a State,
-    pub(super) pending: &'a Pending,
+    pub(super) records: &'a Records,
     pub(super) backpressure: Backpressure,
     /// Whether the disks of a quorum are exhausted, and may still free some space.
     pub(super) awaits_space: bool,
 }
 
-/// A write that has yet to be proposed or forwarded.
-#[derive(Clone, Debug)]
+/// What decides when a write may start.
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Waiting {
-    pub(super) origin: Origin,
-    pub(super) command: Command,
-    pub(super) count_replicas: bool,
+    is_renewal: bool,
     can_put: bool,
     /// Whether it can add to the dirty values.
     puts_large_value: bool,
@@ -110,90 +109,61 @@ pub(super) struct Waiting {
     since: Instant,
     /// What has held it back when it arrived.
     reason: Wait,
-    /// The term in which the write arrived.
-    pub(super) term: Term,
+    /// See [`Summary::uses_values`].
+    uses_values: bool,
 }
 
 impl Waiting {
-    pub(super) fn new(
-        state: &State,
-        origin: Origin,
-        command: Command,
-        count_replicas: bool,
-    ) -> Self {
-        let flow = origin.flow();
-        let can_put = command.write.can_put();
-        let puts_large_value = matches!(&command.write, Write::Txn(txn)
+    #[inline]
+    pub(super) fn new(state: &State, flow: Flow, write: &ClientWrite) -> Self {
+        let (summary, write) = (&write.summary, &write.command.write);
+        let (can_put, is_renewal) = (summary.can_put, write.is_renewal());
+        let puts_large_value = matches!(write, Write::Txn(txn)
             if txn.puts_more_than(state.config.limits.values.inline_bytes_max));
-        let stored_bytes = stored_bytes_of(state, &command.write);
+        let stored_bytes = if summary.uses_values { stored_bytes_of(state, write) } else { 0 };
         let lane = if puts_large_value || stored_bytes > 0 {
             Lane::LargeValues
         } else if can_put {
             Lane::SmallPuts
-        } else if command.write.is_renewal() {
+        } else if is_renewal {
             Lane::Renewals
         } else {
             Lane::Other
         };
         let lane = flow.tenant << 2 | lane as u64;
-        let cost = cost_of(state, &command.write).saturating_add(stored_bytes);
+        let cost = cost_of(state, summary).saturating_add(stored_bytes);
         let slot = Slot { lane, cost: cost.min(state.config.limits.write_window_bytes) };
-        let (put_bytes, duration) = turnover_of(state, &command.write);
-        let turn_cost = cost.max(put_bytes);
-        let since = state.now;
-        let term = state.raft.term();
-        let reason = Wait::Window;
+        let (put_bytes, duration) = turnover_of(state, write);
         Self {
-            origin,
-            command,
-            count_replicas,
+            is_renewal,
             can_put,
             puts_large_value,
             put_bytes,
             duration,
             slot,
-            turn_cost,
-            since,
-            reason,
-            term,
+            turn_cost: cost.max(put_bytes),
+            since: state.now,
+            reason: Wait::Window,
+            uses_values: summary.uses_values,
         }
     }
 }
 
 impl Writes {
-    pub(super) fn len(&self) -> usize {
-        self.queue.len()
-    }
-
     pub(super) fn deadline(&self) -> Instant {
         if self.queue.is_empty() { Instant::MAX } else { self.sweep_at }
     }
 
-    pub(super) fn contains(&self, ticket: Ticket) -> bool {
-        self.queue.contains((None, ticket))
-    }
-
-    pub(super) fn contains_forward(&self, from: NodeId, ticket: Ticket) -> bool {
-        self.queue.contains((Some(from), ticket))
-    }
-
-    fn push(&mut self, write: Waiting) {
-        let key = match write.origin {
-            Origin::Client(ticket, _) => (None, ticket),
-            Origin::Peer { node, ticket, .. } => (Some(node), ticket),
-        };
-        if let (Some(node), _) = key
-            && !self.queue.contains(key)
-        {
+    fn push(&mut self, id: RequestId, flow: Flow, write: Waiting) {
+        if let Some(node) = id.peer {
             *self.forwarded_costs.entry(node).or_default() += write.slot.cost;
         }
-        let flow = Flow { tenant: write.slot.lane, ..write.origin.flow() };
-        self.queue.push(key, flow, write.turn_cost, write);
+        self.queue.push(id, Flow { tenant: write.slot.lane, ..flow }, write.turn_cost, write);
     }
 
     /// Accounts for a write that has left the queue.
-    fn on_removed(&mut self, write: Waiting) -> Waiting {
-        if let Origin::Peer { node, .. } = write.origin
+    fn on_removed(&mut self, id: RequestId, write: &Waiting) {
+        if let Some(node) = id.peer
             && let Entry::Occupied(mut cost) = self.forwarded_costs.entry(node)
         {
             *cost.get_mut() -= write.slot.cost;
@@ -201,11 +171,10 @@ impl Writes {
                 cost.remove();
             }
         }
-        write
     }
 
-    fn remove(&mut self, key: (Option<NodeId>, Ticket)) -> Option<Waiting> {
-        self.queue.remove(key).map(|write| self.on_removed(write))
+    fn remove(&mut self, id: RequestId) -> Option<Waiting> {
+        self.queue.remove(id).inspect(|write| self.on_removed(id, write))
     }
 
     /// Whether more writes of `node` are waiting than its own window lets it forward.
@@ -214,32 +183,34 @@ impl Writes {
         self.forwarded_costs.get(&node).is_some_and(|cost| *cost > cost_max)
     }
 
-    /// Drops a client's write. Returns whether it was waiting.
-    pub(super) fn cancel(&mut self, ticket: Ticket) -> bool {
-        self.remove((None, ticket)).is_some()
-    }
-
-    /// Drops a write that the node `from` has forwarded, if it is waiting.
-    pub(super) fn cancel_forward(&mut self, from: NodeId, ticket: Ticket) {
-        self.remove((Some(from), ticket));
+    /// Drops a write. Returns whether it was waiting.
+    pub(super) fn cancel(&mut self, id: RequestId) -> bool {
+        self.remove(id).is_some()
     }
 
     /// Removes all writes that the node `from` has forwarded.
-    pub(super) fn take_forwards(&mut self, from: NodeId) -> Vec<Origin> {
-        let keys = self.queue.iter().map(|(key, _)| key).filter(|(node, _)| *node == Some(from));
-        Vec::from_iter(keys).into_iter().filter_map(|key| Some(self.remove(key)?.origin)).collect()
+    pub(super) fn take_forwards(&mut self, from: NodeId) -> Vec<RequestId> {
+        let ids = self.queue.iter().map(|(id, _)| id).filter(|id| id.peer == Some(from));
+        Vec::from_iter(ids).into_iter().filter(|id| self.cancel(*id)).collect()
     }
 
-    /// Returns a write if it may start at once, and otherwise queues it.
-    pub(super) fn submit(&mut self, load: Load<'_>, write: Waiting) -> Option<Waiting> {
+    /// Returns whether a write may start at once, and otherwise queues it.
+    #[inline]
+    pub(super) fn submit(
+        &mut self,
+        load: Load<'_>,
+        id: RequestId,
+        flow: Flow,
+        write: &Waiting,
+    ) -> bool {
         let first = self.queue.head_of(write.slot.lane).map(|(_, first)| first);
         let reason = first.map_or_else(
-            || self.reason_to_wait(load, &write),
+            || self.reason_to_wait(load, write),
             |first| self.reason_to_wait(load, first).or(Some(first.reason)),
         );
-        let Some(reason) = reason else { return Some(write) };
-        self.push(Waiting { reason, ..write });
-        None
+        let Some(reason) = reason else { return true };
+        self.push(id, flow, Waiting { reason, ..*write });
+        false
     }
 
     pub(super) fn waits(&self, state: &State) -> Waits {
@@ -258,14 +229,14 @@ impl Writes {
 
     /// Queues a write after Raft's output has been taken. It starts with the next effects, which
     /// become due at once.
-    pub(super) fn submit_later(&mut self, write: Waiting) {
+    pub(super) fn submit_later(&mut self, id: RequestId, flow: Flow, write: Waiting) {
         self.sweep_at = write.since;
-        self.push(write);
+        self.push(id, flow, write);
     }
 
     /// Why `write` must not start now, if anything holds it back.
     fn reason_to_wait(&self, load: Load<'_>, write: &Waiting) -> Option<Wait> {
-        let Load { state, pending, backpressure, awaits_space } = load;
+        let Load { state, records, backpressure, awaits_space } = load;
         if awaits_space && write.can_put {
             return Some(Wait::Space);
         }
@@ -278,13 +249,12 @@ impl Writes {
             return Some(if awaits_checkpoint { Wait::Checkpoint } else { Wait::Pace });
         }
         let (window, (total, own)) =
-            (limits.write_window_bytes, pending.in_flight(write.slot.lane));
+            (limits.write_window_bytes, records.in_flight(write.slot.lane));
         let is_small = own + write.slot.cost <= (window / GUARANTEE_DIVISOR).max(2 * ELEMENT_COST);
         let is_guaranteed = is_small && total < WINDOWS_MAX * window;
         if state.raft.inspect().is_congested(state.now) {
             // Deletes go one at a time, or their retries alone could sustain the backlog.
-            let is_renewal = write.command.write.is_renewal();
-            let may_pass = is_guaranteed && !write.can_put && (is_renewal || own == 0);
+            let may_pass = is_guaranteed && !write.can_put && (write.is_renewal || own == 0);
             return (!may_pass).then_some(Wait::Congestion);
         }
         // A lane's own writes count twice, which leaves room for the other lanes.
@@ -319,7 +289,7 @@ impl Writes {
     }
 
     /// Removes the writes that have waited for half of the request timeout, with their errors.
-    pub(super) fn expire(&mut self, state: &State) -> Vec<(Origin, Error)> {
+    pub(super) fn expire(&mut self, state: &State) -> Vec<(RequestId, Error)> {
         self.paced_until.retain(|_, until| *until > state.now);
         if state.now < self.deadline() {
             return Vec::new();
@@ -334,29 +304,38 @@ impl Writes {
             let write = self.remove(key)?;
             self.count_wait(state, &write);
             self.refused = Some((write.reason, state.now));
-            Some((write.origin, Error::Overloaded { retry_after_ms }))
+            Some((key, Error::Overloaded { retry_after_ms }))
         };
         late.into_iter().filter_map(refuse).collect()
     }
 
     /// Takes the next write for which the window has room.
-    pub(super) fn next(&mut self, load: Load<'_>) -> Option<Waiting> {
+    pub(super) fn next(&mut self, load: Load<'_>) -> Option<(RequestId, Waiting)> {
         let may_start = |write| self.reason_to_wait(load, write).is_none();
-        let (key, _) = self.queue.heads().find(|(_, write)| may_start(write))?;
-        let write = self.queue.serve(key)?;
+        let (id, _) = self.queue.heads().find(|(_, write)| may_start(write))?;
+        let write = self.queue.serve(id)?;
         self.count_wait(load.state, &write);
-        Some(self.on_removed(write))
+        self.on_removed(id, &write);
+        Some((id, write))
     }
 
     /// Takes the next write, whether or not the window has room.
-    pub(super) fn pop(&mut self) -> Option<Waiting> {
-        self.queue.pop().map(|(_, write)| self.on_removed(write))
+    pub(super) fn pop(&mut self) -> Option<RequestId> {
+        let (id, write) = self.queue.pop()?;
+        self.on_removed(id, &write);
+        Some(id)
     }
 
     /// Counts a write that the leader proposes against the pace and the allowance of its lane.
-    pub(super) fn pace(&mut self, state: &State, lane: u64, write: &Write) {
-        // The values that the write keeps may have grown while it has waited.
-        let (put_bytes, delay) = turnover_of(state, write);
+    #[inline]
+    pub(super) fn pace(&mut self, state: &State, waiting: &Waiting, write: &Write) {
+        let lane = waiting.slot.lane;
+        // The values that the write keeps, and the room for history, may have changed in a wait.
+        let (put_bytes, delay) = if waiting.uses_values || waiting.since < state.now {
+            turnover_of(state, write)
+        } else {
+            (waiting.put_bytes, waiting.duration)
+        };
         if let Some(spent) = &mut self.spent_allowances {
             let spent = spent.entry(lane).or_default();
             *spent = spent.saturating_add(put_bytes);
@@ -369,14 +348,18 @@ impl Writes {
 }
 
 /// A scan is charged for the whole store, because its range may fill up before it is applied.
-fn cost_of(state: &State, write: &Write) -> usize {
-    let Shape { elements, scans, ranges } = write.shape();
+fn cost_of(state: &State, summary: &Summary) -> usize {
+    let Shape { elements, scans, ranges } = summary.shape;
+    let own_cost = summary.size + (1 + elements) * ELEMENT_COST;
+    if scans + ranges == 0 {
+        return own_cost;
+    }
     let limits = &state.config.limits;
     let scan_cost = state.store.scan_work().saturating_mul(WORK_COST);
     let scan_cost = scan_cost.min(2 * limits.write_window_bytes / GUARANTEE_DIVISOR);
     let range_cost = scan_cost.min(limits.inline_work_max.saturating_mul(WORK_COST));
     let work = scans.saturating_mul(scan_cost).saturating_add(ranges * range_cost);
-    work.saturating_add(write.size() + (1 + elements) * ELEMENT_COST)
+    work.saturating_add(own_cost)
 }
 
 /// The bytes of the store's large values that a write can compare or keep.
@@ -392,11 +375,11 @@ fn turnover_of(state: &State, write: &Write) -> (usize, Duration) {
         let room = room.max(state.config.limits.paced_bytes_min);
         let turnover = micros(TURNOVER);
         let bytes = bytes.min(room);
-        (bytes as usize, Duration::from_micros(turnover.saturating_mul(bytes) / room))
+        (bytes as usize, turnover.saturating_mul(bytes) / room)
     };
-    let most = |a: (usize, Duration), b: (usize, Duration)| (a.0.max(b.0), a.1.max(b.1));
-    let shares = state.store.turnover(txn).map(share).reduce(most);
-    shares.unwrap_or_else(|| {
-        (state.store.footprint().put_bytes(txn, Limit::Disk) as usize, Duration::ZERO)
-    })
+    let Some([memory, disk]) = state.store.turnover(txn).map(|both| both.map(share)) else {
+        let [_, on_disk] = state.store.footprint().put_bytes(txn);
+        return (on_disk as usize, Duration::ZERO);
+    };
+    (memory.0.max(disk.0), Duration::from_micros(memory.1.max(disk.1)))
 }

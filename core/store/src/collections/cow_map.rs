@@ -6,8 +6,11 @@
 //! A branch can keep a [`Summary`] of each child, to count or skip entries without visiting them.
 //! A node has its keys in a [`KeyArray`], which is a plain vector unless the map names another.
 
+mod places;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use places::Place;
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -130,7 +133,7 @@ enum Content<V, S, A> {
 }
 
 /// The upper part of a node that has split, and the separator before it.
-type Split<K, V, S, A> = Option<(K, Node<V, S, A>)>;
+type Split<K, V, S, A> = Option<(K, Arc<Node<V, S, A>>)>;
 
 /// Reads.
 impl<K, V, S, A: KeyArray<K>> CowMap<K, V, S, A> {
@@ -199,30 +202,6 @@ impl<K, V, S, A: KeyArray<K>> CowMap<K, V, S, A> {
                 Content::Branch { children, .. } => node = children.last()?,
             }
         }
-    }
-
-    /// Looks up several keys together, one level at a time, so that their cache misses overlap.
-    /// `prefetch` brings the keys of a node into the CPU cache before they are searched.
-    pub(crate) fn get_many(&self, keys: &[&A::Query], prefetch: impl Fn(&A)) -> Vec<&V> {
-        let mut nodes = vec![&*self.root; keys.len()];
-        let mut values_found = Vec::with_capacity(keys.len());
-        let mut is_last_level = keys.is_empty();
-        while !is_last_level {
-            for (node, key) in nodes.iter_mut().zip(keys) {
-                let found = node.keys.search(key);
-                match &node.content {
-                    Content::Branch { children, .. } => *node = &children[child_index(found)],
-                    Content::Leaf(values) => {
-                        values_found.extend(found.ok().map(|at| &values[at]));
-                        is_last_level = true;
-                    }
-                }
-            }
-            if !is_last_level {
-                nodes.iter().for_each(|node| prefetch(&node.keys));
-            }
-        }
-        values_found
     }
 
     /// Iterates over all entries in order.
@@ -312,7 +291,7 @@ impl<K, V: Clone, S: Summary<V>, A: KeyArray<K>> CowMap<K, V, S, A> {
             let mut keys = A::default();
             keys.edit(|keys| keys.push(separator));
             let summaries = vec![self.root.summary(), upper.summary()];
-            let children = vec![self.root.clone(), Arc::new(upper)];
+            let children = vec![self.root.clone(), upper];
             self.root = Arc::new(Node { keys, content: Content::Branch { children, summaries } });
         }
         self.len += usize::from(previous.is_none());
@@ -516,7 +495,7 @@ impl<V: Clone, S: Summary<V>, A: Clone> Node<V, S, A> {
                 summaries[at] = children[at].summary();
                 insert_at(summaries, at + 1, upper.summary());
                 keys.edit(|separators| insert_at(separators, at, separator));
-                insert_at(children, at + 1, Arc::new(upper));
+                insert_at(children, at + 1, upper);
                 (at + 1, added)
             }
         };
@@ -538,14 +517,14 @@ impl<V: Clone, S: Summary<V>, A: Clone> Node<V, S, A> {
         match &mut self.content {
             Content::Leaf(values) => {
                 let content = Content::Leaf(split_tail(values, at));
-                Some((keys.owned(0), Self { keys, content }))
+                Some((keys.owned(0), Arc::new(Self { keys, content })))
             }
             Content::Branch { children, summaries } => {
                 let content = Content::Branch {
                     children: split_tail(children, at),
                     summaries: split_tail(summaries, at),
                 };
-                Some((self.keys.edit(Vec::pop)?, Self { keys, content }))
+                Some((self.keys.edit(Vec::pop)?, Arc::new(Self { keys, content })))
             }
         }
     }

@@ -8,6 +8,7 @@ use crate::collections::cow_map::{KeyArray, NODE_CAPACITY};
 use crate::collections::key::{Key, KeyRef, SHORT_BYTES_MAX};
 use raft_kv_protocol::api::Item;
 use std::cmp::Ordering;
+use std::hint::select_unpredictable;
 use std::sync::Arc;
 
 /// A longer key is shared instead of being packed. That bounds what a change to a list has to move,
@@ -126,18 +127,26 @@ fn mask_below(count: usize) -> u32 {
 /// bytes after it are repeated as a number, the key's *head*, and a search compares those. It reads
 /// a key itself only if its head is the wanted one. Graefe and Larson call this a poor man's
 /// normalized key ("B-tree indexes and CPU caches", ICDE 2001).
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct SortedKeys {
     /// The length of a prefix that all keys have.
     prefix_len: u8,
+    /// The unused ones are [`u64::MAX`], so that every search takes the same steps.
     heads: [u64; NODE_CAPACITY],
     keys: PackedKeys,
 }
 
+impl Default for SortedKeys {
+    fn default() -> Self {
+        Self { prefix_len: 0, heads: [u64::MAX; NODE_CAPACITY], keys: PackedKeys::default() }
+    }
+}
+
 impl SortedKeys {
     /// Reads what a search will read first, which brings that into the CPU cache.
+    #[inline]
     pub(crate) fn prefetch(&self) {
-        let heads = self.heads.iter().step_by(8).fold(0, |all, head| all ^ head);
+        let heads = self.heads.as_chunks::<8>().0.iter().fold(0, |all, line| all ^ line[0]);
         std::hint::black_box((heads, self.keys.bytes.first().copied()));
     }
 
@@ -159,22 +168,88 @@ impl SortedKeys {
 
     fn compute_heads(&mut self) {
         self.prefix_len = self.common_prefix_len();
+        self.heads.fill(u64::MAX);
         for at in 0..self.len() {
-            self.heads[at] = head(&self.keys.get(at)[self.prefix_len.into()..]);
+            self.heads[at] = head(&self.keys.get(at), self.prefix_len.into());
         }
+    }
+
+    /// The number of heads below `wanted`.
+    #[inline]
+    fn rank(&self, wanted: u64) -> usize {
+        let mut rank = 0;
+        for step in [NODE_CAPACITY / 2, NODE_CAPACITY / 4, NODE_CAPACITY / 8, 2, 1, 1] {
+            rank += select_unpredictable(self.heads[rank + step - 1] < wanted, step, 0);
+        }
+        rank
+    }
+
+    /// Like [`KeyArray::search`], but takes for granted that `key` has the common prefix, as nearly
+    /// every key does that is led to this node. That is good enough for a prefetch.
+    #[inline]
+    pub(crate) fn guess(&self, key: &[u8]) -> Result<usize, usize> {
+        if key.len() < self.prefix_len.into() { Err(0) } else { self.search_after_prefix(key) }
+    }
+
+    #[inline(always)]
+    fn search_after_prefix(&self, key: &[u8]) -> Result<usize, usize> {
+        let start = usize::from(self.prefix_len);
+        let wanted = head(key, start);
+        let low = self.rank(wanted);
+        if low >= self.len() || self.heads[low] != wanted {
+            return Err(low);
+        }
+        // The prefix and the head are all that a short key has.
+        if key.len() <= start + size_of::<u64>() && self.get(low).len() == key.len() {
+            return Ok(low);
+        }
+        self.search_among_equal(low, key)
+    }
+
+    /// Searches among the keys from `low` on whose heads equal that of `key`.
+    #[inline(never)]
+    fn search_among_equal(&self, mut low: usize, key: &[u8]) -> Result<usize, usize> {
+        let equal = self.heads[low..self.len()].iter().take_while(|head| **head == self.heads[low]);
+        let (mut high, start) = (low + equal.count(), usize::from(self.prefix_len));
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.get(middle)[start..].cmp(&key[start..]) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Equal => return Ok(middle),
+                Ordering::Greater => high = middle,
+            }
+        }
+        Err(low)
     }
 }
 
-/// The first eight bytes of `suffix` as a number, padded with zeros. If two heads differ, their
-/// suffixes have the same order.
+const _: () = assert!(NODE_CAPACITY == 32, "`rank` has the steps for this size");
+
+/// The eight bytes of `key` from `start` on as a number, padded with zeros. If two heads differ,
+/// their suffixes have the same order.
 #[inline]
-fn head(suffix: &[u8]) -> u64 {
-    match suffix.first_chunk() {
+fn head(key: &[u8], start: usize) -> u64 {
+    let suffix = &key[start..];
+    if let Some(bytes) = suffix.first_chunk() {
+        return u64::from_be_bytes(*bytes);
+    }
+    let number = match key.last_chunk() {
         Some(bytes) => u64::from_be_bytes(*bytes),
-        None => {
-            let number = suffix.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
-            number.unbounded_shl(64 - 8 * suffix.len() as u32)
+        None => key.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)),
+    };
+    number.unbounded_shl(64 - 8 * suffix.len() as u32)
+}
+
+/// Like [`slice::starts_with`]. Most prefixes take a word or two, which need no call of `memcmp`.
+#[inline]
+fn starts_with(key: &[u8], prefix: &[u8]) -> bool {
+    let Some(start) = key.get(..prefix.len()) else { return false };
+    match prefix.len() {
+        8..=16 => {
+            start.first_chunk::<8>() == prefix.first_chunk()
+                && start.last_chunk::<8>() == prefix.last_chunk()
         }
+        _ => start == prefix,
     }
 }
 
@@ -196,27 +271,17 @@ impl KeyArray<Key> for SortedKeys {
         self.get(at).to_key()
     }
 
+    #[inline]
     fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let heads = &self.heads[..self.len()];
-        if heads.is_empty() {
+        let (len, start) = (self.len(), usize::from(self.prefix_len));
+        if len == 0 {
             return Err(0);
         }
-        let prefix = &self.get(0).as_bytes()[..self.prefix_len.into()];
-        let Some(suffix) = key.strip_prefix(prefix) else {
-            return Err(if key < prefix { 0 } else { heads.len() });
-        };
-        let wanted = head(suffix);
-        let mut low = heads.partition_point(|head| *head < wanted);
-        let mut high = low + heads[low..].iter().take_while(|head| **head == wanted).count();
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.get(middle)[prefix.len()..].cmp(suffix) {
-                Ordering::Less => low = middle + 1,
-                Ordering::Equal => return Ok(middle),
-                Ordering::Greater => high = middle,
-            }
+        let prefix = &self.get(0).as_bytes()[..start];
+        if !starts_with(key, prefix) {
+            return Err(if key < prefix { 0 } else { len });
         }
-        Err(low)
+        self.search_after_prefix(key)
     }
 
     fn insert(&mut self, at: usize, key: &[u8]) {
@@ -227,12 +292,13 @@ impl KeyArray<Key> for SortedKeys {
             return self.compute_heads();
         }
         self.heads.copy_within(at..last, at + 1);
-        self.heads[at] = head(&key[self.prefix_len.into()..]);
+        self.heads[at] = head(key, self.prefix_len.into());
     }
 
     fn remove(&mut self, at: usize) {
         self.heads.copy_within(at + 1..self.keys.len(), at);
         self.keys.remove(at);
+        self.heads[self.keys.len()] = u64::MAX;
     }
 
     fn edit<R>(&mut self, edit: impl FnOnce(&mut Vec<Key>) -> R) -> R {

@@ -67,7 +67,22 @@ impl<V: Clone> SparseArray<V> {
     }
 
     /// Adds `value` and returns `true`, unless `index` has a value already.
+    #[inline]
     pub(crate) fn insert(&mut self, index: u64, value: V) -> bool {
+        // Nearly all indexes are new ones, in ascending order.
+        if index / BLOCK_LEN == self.last_number
+            && let Some(block) = Arc::get_mut(&mut self.last)
+            && block.present < bit_of(index)
+            && block.values.len() < block.values.capacity()
+        {
+            block.values.push(value);
+            block.present |= bit_of(index);
+            return true;
+        }
+        self.insert_anywhere(index, value)
+    }
+
+    fn insert_anywhere(&mut self, index: u64, value: V) -> bool {
         let number = index / BLOCK_LEN;
         if number > self.last_number {
             let full = std::mem::replace(&mut self.last, Block::with_capacity(BLOCK_LEN as usize));

@@ -8,7 +8,7 @@ use crate::store::txn::Plan;
 use crate::store::{Capacity, Store};
 use crate::values::{CorruptFile, Value};
 use raft_kv_protocol::api::{
-    ACCESS_VERSION, Caller, Command, Outcome, Session, Settings, TTL_MIN, Write,
+    ACCESS_VERSION, Batched, Caller, Command, Outcome, Session, Settings, TTL_MIN, Write,
 };
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Index, LeaseId, Revision};
@@ -47,6 +47,32 @@ impl Store {
         time: ClusterTime,
         command: &Command,
     ) -> Result<(Index, Result<Outcome, Error>), CorruptFile> {
+        self.apply_with(index, time, command, None)
+    }
+
+    /// Like [`Store::apply`], for a command of a batch. It compares no value, and so reads no file.
+    pub fn apply_batched(
+        &mut self,
+        index: Index,
+        time: ClusterTime,
+        Batched { command, digest }: &Batched,
+    ) -> (Index, Result<Outcome, Error>) {
+        let digest = Some(Digest::of_batched(*digest));
+        self.apply_with(index, time, command, digest).expect("no file is read")
+    }
+
+    /// The [digest](Batched::digest) of `write` in a batch.
+    pub fn digest_of(write: &Write) -> u32 {
+        Digest::of(write).hash()
+    }
+
+    fn apply_with(
+        &mut self,
+        index: Index,
+        time: ClusterTime,
+        command: &Command,
+        digest: Option<Digest>,
+    ) -> Result<(Index, Result<Outcome, Error>), CorruptFile> {
         self.jump_if_awaited(command.time);
         self.leases.clock = self.leases.clock_at(time);
         self.stamps.begin(command, self.settings.cluster_version);
@@ -59,15 +85,15 @@ impl Store {
         let Some(session) = session else {
             return Ok((index, execute(self)?.map_err(Error::from)));
         };
-        let digest = Digest::of(write);
-        match self.sessions.cached(session, caller.name(), digest, index) {
+        let digest = digest.unwrap_or_else(|| Digest::of(write));
+        let place = match self.sessions.cached(session, caller.name(), digest, index) {
             // The result is derived from the retry, which may forge the digest to read other keys.
-            Some((_, Ok(_))) if permitted.is_err() && write.needs_history() => {
+            Ok((_, Ok(_))) if permitted.is_err() && write.needs_history() => {
                 return Ok((index, Err(Error::OutcomeUnknown)));
             }
-            Some(cached) => return Ok(cached),
-            None => {}
-        }
+            Ok(cached) => return Ok(cached),
+            Err(place) => place,
+        };
         let result = execute(self)?;
         let response = CachedResponse {
             last_used: index,
@@ -76,7 +102,11 @@ impl Store {
             result,
             user: caller.name().map(|name| self.stamps.share_name(name)),
         };
-        self.sessions.record(session.client, response, self.settings.sessions_max as usize);
+        self.sessions.record(
+            (session.client, place),
+            response,
+            self.settings.sessions_max as usize,
+        );
         Ok((index, result.map_err(Error::from)))
     }
 
@@ -88,7 +118,7 @@ impl Store {
         write: &Write,
     ) -> Option<(Index, Outcome)> {
         let (index, result) =
-            self.sessions.cached(session, caller.name(), Digest::of(write), Index(0))?;
+            self.sessions.cached(session, caller.name(), Digest::of(write), Index(0)).ok()?;
         Some((index, result.ok()?))
     }
 
@@ -156,20 +186,24 @@ impl Store {
         if let Err(failure) = self.check_alarms(write) {
             return Ok(Err(failure));
         }
-        let plan = if let Write::Txn(txn) = write { self.plan(txn)? } else { Ok(Plan::default()) };
         let before = self.footprint().total_bytes();
-        let result = plan.and_then(|plan| self.execute_write(index, write, plan));
+        let result = match write {
+            Write::Txn(txn) => {
+                let plan = &mut Plan::default();
+                self.plan(txn, plan)?
+                    .and_then(|()| self.apply_txn(index, txn, plan))
+                    .map(Outcome::Txn)
+            }
+            _ => self.execute_other(index, write),
+        };
         Ok(result.inspect(|_| self.fit_history(before)))
     }
 
-    fn execute_write(
-        &mut self,
-        index: Index,
-        write: &Write,
-        plan: Plan<'_>,
-    ) -> Result<Outcome, Failure> {
+    /// Executes a write that is no transaction.
+    #[inline(never)]
+    fn execute_other(&mut self, index: Index, write: &Write) -> Result<Outcome, Failure> {
         match write {
-            Write::Txn(txn) => return self.apply_txn(index, txn, plan).map(Outcome::Txn),
+            Write::Txn(_) => unreachable!("a transaction needs a plan"),
             Write::Grant { id, ttl } => {
                 // The timestamp makes IDs differ between clusters.
                 let seed = index.0.rotate_left(40) ^ self.leases.clock.last_command.0;

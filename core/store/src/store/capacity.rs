@@ -14,10 +14,10 @@
 //! The history gets the part of each limit that is unused, so a delete frees
 //! space at once. The log and the sessions are bounded in proportion to the memory limit.
 
-use crate::store::Store;
 use crate::store::failure::Failure;
 use crate::store::footprint::{claim_bytes, key_bytes};
-use raft_kv_protocol::api::{Op, Put};
+use crate::store::{Capacity, Store};
+use raft_kv_protocol::api::Op;
 use raft_kv_protocol::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use raft_kv_protocol::error::Limit;
 
@@ -82,14 +82,22 @@ impl Store {
 
     /// The smaller of those two.
     pub fn smaller_limit(&self) -> Option<u64> {
-        self.bounds().map(|bound| bound.bytes).min()
+        self.both_bounds().map(|[memory, disk]| memory.bytes.min(disk.bytes))
     }
 
     /// The limits of the capacity: first the one on memory, then the one on the disks.
     pub(super) fn bounds(&self) -> impl Iterator<Item = Bound> + use<> {
-        let memory = self.memory_limit().map(|bytes| Bound { limit: Limit::Memory, bytes });
-        let disk = self.disk_limit().map(|bytes| Bound { limit: Limit::Disk, bytes });
-        memory.into_iter().chain(disk)
+        self.both_bounds().into_iter().flatten()
+    }
+
+    /// The same for the code that each write runs, which names the two so that it is compiled for
+    /// each.
+    #[inline]
+    pub(super) fn both_bounds(&self) -> Option<[Bound; 2]> {
+        self.capacity.map(|Capacity { memory_bytes, disk_bytes }| {
+            let memory = Bound { limit: Limit::Memory, bytes: memory_bytes };
+            [memory, Bound { limit: Limit::Disk, bytes: disk_bytes }]
+        })
     }
 
     /// How far the newest revision exceeds the history's own part of `capacity`. Only a later
@@ -132,25 +140,31 @@ impl Store {
     /// Fails if the store is full and a put adds a key or lengthens a value. Also fails if the
     /// operations add anything, and would leave the store far beyond a limit.
     pub(super) fn check_space_for(&self, operations: &[Op]) -> Result<(), Failure> {
-        self.bounds().try_for_each(|bound| self.check_bound_for(bound, operations))
+        let Some([memory, disk]) = self.both_bounds() else { return Ok(()) };
+        // Most writes fit even if they replace nothing and all their values stay in memory.
+        let mut most = 0;
+        for op in operations {
+            most += bytes_added_max(Limit::Disk, op);
+        }
+        let fits = |bound: Bound| {
+            self.footprint().used_of(bound.limit) + self.mvcc.newest_bytes() + most < bound.bytes
+        };
+        if fits(memory) && fits(disk) {
+            return Ok(());
+        }
+        [memory, disk].into_iter().try_for_each(|bound| self.check_near_bound(bound, operations))
     }
 
-    fn check_bound_for(&self, bound: Bound, operations: &[Op]) -> Result<(), Failure> {
+    #[cold]
+    fn check_near_bound(&self, bound: Bound, operations: &[Op]) -> Result<(), Failure> {
+        let most = |op: &Op| bytes_added_max(bound.limit, op);
+        let used = self.footprint().used_of(bound.limit) + self.mvcc.newest_bytes();
+        if used + operations.iter().map(most).sum::<u64>() < bound.bytes {
+            return Ok(());
+        }
         let has_put = operations.iter().any(|op| matches!(op, Op::Put(_)));
         let taken = if has_put { 0 } else { self.unevictable_bytes(bound.bytes) };
         let room = self.room(bound).and_then(|room| room.checked_sub(taken));
-        let size = |put: &Put| {
-            key_bytes(bound.limit, put.key.len(), put.value.as_ref().map_or(0, |value| value.len()))
-        };
-        // Most writes fit even if they replace nothing, which saves the lookups.
-        let most = |op: &Op| match op {
-            Op::Put(put) => size(put),
-            Op::Claim { key, .. } => claim_bytes(1, key.len()),
-            _ => 0,
-        };
-        if self.check_space(bound).is_ok() && Some(operations.iter().map(most).sum()) <= room {
-            return Ok(());
-        }
         let mut total = 0;
         for op in operations {
             total += match op {
@@ -158,12 +172,11 @@ impl Store {
                     let old = self.mvcc.get(&put.key).map(|old| old.value_bytes());
                     let old_size = old.map_or(0, |old| key_bytes(bound.limit, put.key.len(), old));
                     let length = put.value.as_ref().map_or(0, |value| value.len());
-                    if size(put) <= old_size || old.is_some_and(|old| bound.tolerates(old, length))
-                    {
+                    if most(op) <= old_size || old.is_some_and(|old| bound.tolerates(old, length)) {
                         continue;
                     }
                     self.check_space(bound)?;
-                    size(put) - old_size
+                    most(op) - old_size
                 }
                 Op::Claim { key, .. } if self.claims.get(key).is_none() => most(op),
                 _ => continue,
@@ -179,6 +192,18 @@ impl Store {
     pub fn sessions_max(&self, limits: &Limits) -> u32 {
         let fitting = self.memory_limit().unwrap_or(u64::MAX) / CAPACITY_BYTES_PER_SESSION;
         fitting.max(SESSIONS_MIN).min(limits.sessions_max as u64).try_into().unwrap_or(u32::MAX)
+    }
+}
+
+/// What `op` counts for against `limit` if it replaces nothing.
+#[inline(always)]
+fn bytes_added_max(limit: Limit, op: &Op) -> u64 {
+    match op {
+        Op::Put(put) => {
+            key_bytes(limit, put.key.len(), put.value.as_ref().map_or(0, |value| value.len()))
+        }
+        Op::Claim { key, .. } => claim_bytes(1, key.len()),
+        _ => 0,
     }
 }
 

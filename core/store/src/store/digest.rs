@@ -24,6 +24,15 @@ pub(crate) struct Digest {
 }
 
 impl Digest {
+    /// The digest of a write in a batch, which brings its `hash` along.
+    pub(crate) fn of_batched(hash: u32) -> Self {
+        Self { is_administrative: false, hash }
+    }
+
+    pub(crate) fn hash(self) -> u32 {
+        self.hash
+    }
+
     pub(crate) fn of(write: &Write) -> Self {
         let hash = |write: &Write| {
             postcard::serialize_with_flavor(write, Hasher(FNV_OFFSET))

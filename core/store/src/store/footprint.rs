@@ -6,7 +6,7 @@
 
 use crate::collections::packed_keys::PACKED_BYTES_MAX;
 use crate::store::Store;
-use crate::store::version::{VERSION_OVERHEAD_BYTES, Version, large_bytes};
+use crate::store::version::{VERSION_OVERHEAD_BYTES, large_bytes};
 use raft_kv_protocol::api::{Op, Put, Txn};
 use raft_kv_protocol::bytes::allocated;
 use raft_kv_protocol::error::Limit;
@@ -44,12 +44,14 @@ const AUTH_FACTOR: u64 = 4;
 const CACHE_DIVISOR: u64 = 16;
 
 /// What `limit` counts of `bytes`, of which `large_bytes` are large values.
+#[inline]
 pub(super) fn counted(limit: Limit, bytes: u64, large_bytes: u64) -> u64 {
     if limit == Limit::Memory { bytes - large_bytes } else { bytes }
 }
 
 /// What a current key counts for against a limit of the capacity, given its length and that of its
 /// value.
+#[inline]
 pub(super) fn key_bytes(limit: Limit, key: usize, value: usize) -> u64 {
     let key_bytes = allocated(key) + key.min(COPIED_KEY_BYTES_MAX);
     let bytes = (VERSION_OVERHEAD_BYTES + key_bytes + allocated(value)) as u64;
@@ -97,6 +99,7 @@ impl Footprint<'_> {
     }
 
     /// The approximate memory that the keys, leases and claims would take with all their values.
+    #[inline]
     pub fn used_bytes(self) -> u64 {
         self.store.mvcc.live_bytes() as u64
             + self.store.len() as u64 * KEY_OVERHEAD_BYTES
@@ -107,6 +110,7 @@ impl Footprint<'_> {
     }
 
     /// The bytes that count against `limit`.
+    #[inline]
     pub fn used_of(self, limit: Limit) -> u64 {
         match limit {
             Limit::Quota => self.logical_bytes(),
@@ -195,23 +199,26 @@ impl Footprint<'_> {
         txn.operations().map(bytes).fold(0, usize::saturating_add)
     }
 
-    /// The most that the versions of `txn` can count for against `limit`, including the values that
-    /// it keeps.
-    pub fn put_bytes(self, txn: &Txn, limit: Limit) -> u64 {
-        let bytes = |op: &Op| match op {
-            Op::Put(Put { key, value: Some(value), .. }) => {
-                let bytes = (VERSION_OVERHEAD_BYTES + key.len() + value.len()) as u64;
-                counted(limit, bytes, large_bytes(value.len()).min(value.len()) as u64)
-            }
-            Op::Put(put) => {
-                let size = |current: Version<'_>| {
-                    counted(limit, current.size() as u64, current.large_bytes() as u64)
-                };
-                self.store.mvcc.get(&put.key).map_or(0, size)
-            }
-            Op::Txn(nested) => self.put_bytes(nested, limit),
-            Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => 0,
-        };
-        txn.operations().map(bytes).sum()
+    /// The most that the versions of `txn` can count for against the limits on memory and on the
+    /// disks, including the values that it keeps.
+    pub fn put_bytes(self, txn: &Txn) -> [u64; 2] {
+        let (mut in_memory, mut on_disk) = (0, 0);
+        for op in txn.operations() {
+            let both = |bytes: usize, large: usize| [(bytes - large) as u64, bytes as u64];
+            let [memory, disk] = match op {
+                Op::Put(Put { key, value: Some(value), .. }) => {
+                    let bytes = VERSION_OVERHEAD_BYTES + key.len() + value.len();
+                    both(bytes, large_bytes(value.len()).min(value.len()))
+                }
+                Op::Put(put) => {
+                    let current = self.store.mvcc.get(&put.key);
+                    current.map_or([0; 2], |current| both(current.size(), current.large_bytes()))
+                }
+                Op::Txn(nested) => self.put_bytes(nested),
+                Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => continue,
+            };
+            (in_memory, on_disk) = (in_memory + memory, on_disk + disk);
+        }
+        [in_memory, on_disk]
     }
 }

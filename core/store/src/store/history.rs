@@ -54,6 +54,7 @@ impl Store {
     }
 
     /// How many bytes of history `bound` leaves room for.
+    #[inline(always)]
     fn history_room(&self, bound: Bound) -> u64 {
         let used_bytes = self.footprint().used_of(bound.limit);
         let mut least_bytes = bound.bytes / HISTORY_DIVISOR;
@@ -68,10 +69,11 @@ impl Store {
 
     /// For each limit of the capacity: how many bytes of history `txn` can displace, and how many
     /// there is room for.
-    pub fn turnover(&self, txn: &Txn) -> impl Iterator<Item = (u64, u64)> {
-        let of =
-            |bound: Bound| (self.footprint().put_bytes(txn, bound.limit), self.history_room(bound));
-        self.bounds().map(of)
+    #[inline]
+    pub fn turnover(&self, txn: &Txn) -> Option<[(u64, u64); 2]> {
+        let [memory, disk] = self.both_bounds()?;
+        let [in_memory, on_disk] = self.footprint().put_bytes(txn);
+        Some([(in_memory, self.history_room(memory)), (on_disk, self.history_room(disk))])
     }
 
     /// Evicts the history that no longer fits after a command. `bytes_before` is the result of
@@ -82,15 +84,23 @@ impl Store {
         if growth >= self.largest_growth() {
             self.history_notes.largest_growth = (growth, self.revision());
         }
-        self.bounds().for_each(|bound| self.evict_for(bound));
+        if let Some([memory, disk]) = self.both_bounds() {
+            self.fit_history_to(memory);
+            self.fit_history_to(disk);
+        }
     }
 
-    fn evict_for(&mut self, bound @ Bound { limit, .. }: Bound) {
+    #[inline(always)]
+    fn fit_history_to(&mut self, bound: Bound) {
         let room = self.history_room(bound);
+        if self.footprint().history_of(bound.limit) > room {
+            self.evict(bound.limit, room);
+        }
+    }
+
+    fn evict(&mut self, limit: Limit, room: u64) {
         let compacted = self.compact_revision();
-        if self.footprint().history_of(limit) <= room
-            || self.footprint().history_from(limit, compacted) <= room
-        {
+        if self.footprint().history_from(limit, compacted) <= room {
             return;
         }
         let target = self.oldest_within_bytes(limit, compacted, room - room / EVICTION_DIVISOR);

@@ -152,6 +152,7 @@ impl Leases {
     }
 
     /// Attaches a `key` that has been `written` to its new `lease`, which may be [`LeaseId::NONE`].
+    #[inline]
     pub(crate) fn move_key(&mut self, key: &[u8], written: &Written, lease: LeaseId) {
         let old_lease = written.old_lease.unwrap_or(LeaseId::NONE);
         if old_lease == lease {
@@ -219,6 +220,12 @@ impl Leases {
             if idle > TICK_INTERVAL { idle.min(self.tick_interval()) } else { TICK_INTERVAL };
         let now = self.clock.now.saturating_add(micros(passed));
         lease.expires_at.saturating_sub(now) / 1_000_000
+    }
+
+    /// See [`Store::is_running_out`](crate::Store::is_running_out).
+    pub(crate) fn is_running_out(&self, id: LeaseId, idle: Duration) -> bool {
+        let now = self.clock.now.saturating_add(micros(idle));
+        self.get(id).is_some_and(|it| it.expires_at.saturating_sub(now) / 333_333 < it.ttl)
     }
 
     /// When the first lease runs out if the clock does not pause, or `None` if there are no leases.

@@ -13,17 +13,22 @@
 //! revision. [`Mvcc::collect_garbage`] is local and frees the memory a little at a time.
 
 mod defragment;
+mod hints;
 mod history;
 mod holes;
 mod references;
 mod search;
 mod sort;
 
+pub(crate) use hints::PREFETCH_LEN;
+
 use crate::collections::cow_map::CowMap;
+use crate::collections::cow_map::Place;
 use crate::collections::key::{Key, KeyRef};
 use crate::collections::packed_keys::SortedKeys;
 use crate::store::failure::Failure;
 use crate::store::footprint::COPIED_KEY_BYTES_MAX;
+use crate::store::mvcc::hints::Hints;
 use crate::store::mvcc::history::{History, StoredChange};
 use crate::store::mvcc::holes::Defragmenter;
 use crate::store::version::{
@@ -34,6 +39,7 @@ use raft_kv_protocol::api::Stamp;
 use raft_kv_protocol::id::{LeaseId, Revision};
 use raft_kv_protocol::time::ClusterTime;
 use std::hint::black_box;
+use std::ops::{Add as _, Sub as _};
 
 /// The keys with their retained history.
 #[derive(Clone, Debug)]
@@ -59,6 +65,7 @@ pub(crate) struct Mvcc {
     /// The bytes of the current revision's entries and tombstones, which no compaction can free.
     newest_bytes: u64,
     defragmenter: Defragmenter,
+    hints: Hints,
 }
 
 /// Sums over the current versions of all keys.
@@ -78,24 +85,28 @@ struct LiveSizes {
 }
 
 impl LiveSizes {
-    #[inline]
-    fn add(&mut self, version: Version<'_>) {
-        self.keys += 1;
-        self.bytes += version.size();
-        self.data_bytes += version.data_bytes();
-        self.copied_key_bytes += version.key.len().min(COPIED_KEY_BYTES_MAX);
-        self.large_bytes += version.large_bytes();
-        self.large_length += version.large_length();
+    /// The sizes of one live `version`.
+    #[inline(always)]
+    fn of(version: Version<'_>) -> Self {
+        Self {
+            keys: 1,
+            bytes: version.size(),
+            data_bytes: version.data_bytes(),
+            copied_key_bytes: version.key.len().min(COPIED_KEY_BYTES_MAX),
+            large_bytes: version.large_bytes(),
+            large_length: version.large_length(),
+        }
     }
 
-    #[inline]
-    fn subtract(&mut self, version: Version<'_>) {
-        self.keys -= 1;
-        self.bytes -= version.size();
-        self.data_bytes -= version.data_bytes();
-        self.copied_key_bytes -= version.key.len().min(COPIED_KEY_BYTES_MAX);
-        self.large_bytes -= version.large_bytes();
-        self.large_length -= version.large_length();
+    /// Applies `combine` to each size and the corresponding one of `other`.
+    #[inline(always)]
+    fn update(&mut self, other: Self, combine: impl Fn(usize, usize) -> usize) {
+        self.keys = combine(self.keys, other.keys);
+        self.bytes = combine(self.bytes, other.bytes);
+        self.data_bytes = combine(self.data_bytes, other.data_bytes);
+        self.copied_key_bytes = combine(self.copied_key_bytes, other.copied_key_bytes);
+        self.large_bytes = combine(self.large_bytes, other.large_bytes);
+        self.large_length = combine(self.large_length, other.large_length);
     }
 }
 
@@ -123,6 +134,7 @@ impl Mvcc {
             totals: Totals::default(),
             newest_bytes: 0,
             defragmenter: Defragmenter::default(),
+            hints: Hints::default(),
         }
     }
 
@@ -232,17 +244,25 @@ impl Mvcc {
         self.newest_after(None)
     }
 
-    /// Brings the newest versions of `keys` into the CPU cache, all at once.
-    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
-        let versions = self.index.get_many(keys, SortedKeys::prefetch);
-        for version in &versions {
+    /// Like [`Mvcc::prefetch`], for keys that are about to be written in this order.
+    pub(crate) fn prefetch_for_writes(&mut self, keys: &[&[u8]]) {
+        let places = self.prefetch(keys);
+        self.hints.set(keys, places);
+    }
+
+    /// Brings the newest versions of up to [`PREFETCH_LEN`] keys into the CPU cache, all at once.
+    pub(crate) fn prefetch(&self, keys: &[&[u8]]) -> [Place; PREFETCH_LEN] {
+        let (places, versions) =
+            self.index.locate_many(keys, SortedKeys::guess, SortedKeys::prefetch);
+        for version in versions.iter().flatten() {
             black_box((SharedVersion::count(version), version.is_live(), version.lease));
         }
-        for version in &versions {
+        for version in versions.iter().flatten() {
             if let Some(Value::Inline { bytes, .. }) = &version.value {
                 black_box(bytes.iter().step_by(64).fold(0, |all, byte| all ^ byte));
             }
         }
+        places
     }
 
     pub(crate) fn history(&self) -> &History {
@@ -302,7 +322,7 @@ impl Mvcc {
     ) -> Written {
         let mut shared_key = None;
         let mut new = None;
-        let previous = self.index.insert_with(key, |stored_key, previous| {
+        let previous = self.index.insert_at(self.hints.take(key), key, |stored_key, previous| {
             shared_key = stored_key.shareable();
             new.insert(SharedVersion::from(make(previous))).clone()
         });
@@ -310,25 +330,31 @@ impl Mvcc {
         let old_lease = previous.as_ref().filter(|old| old.is_live()).map(|old| old.lease);
         let written = Written { shared_key, old_lease };
         let change = StoredChange { new, previous, time, totals_before: self.totals };
-        let change = self.history.push(written.key(key), change);
+        let key = written.key(key);
+        let seen = change.with_key(key);
 
-        if change.position().sub == 0 {
+        let (own_bytes, is_first) = (seen.own_bytes(), seen.position().sub == 0);
+        let added = seen.new.is_live().then(|| LiveSizes::of(seen.new));
+        let removed = seen.replaced().map(LiveSizes::of);
+        if is_first {
             self.totals.freeable += std::mem::take(&mut self.newest_bytes);
         }
-        self.newest_bytes += change.own_bytes() as u64;
-        if let Some(old) = change.replaced() {
-            self.live.subtract(old);
-            self.totals.freeable += old.size() as u64;
-            self.totals.large += old.large_bytes() as u64;
-            self.history_large_bytes += old.large_bytes();
+        self.newest_bytes += own_bytes as u64;
+        self.history_bytes += own_bytes;
+        if let Some(old) = removed {
+            self.live.update(old, usize::sub);
+            self.totals.freeable += old.bytes as u64;
+            self.totals.large += old.large_bytes as u64;
+            self.history_bytes += old.bytes;
+            self.history_large_bytes += old.large_bytes;
         }
-        if change.new.is_live() {
-            self.live.add(change.new);
+        if let Some(new) = added {
+            self.live.update(new, usize::add);
         }
-        self.history_bytes += change.garbage_bytes();
-        if change.is_landmark() {
-            self.landmarks.insert((change.new.key.to_key(), change.position()), ());
+        if seen.is_landmark() {
+            self.landmarks.insert((key.to_key(), seen.position()), ());
         }
+        self.history.push(key, change);
         written
     }
 
@@ -436,7 +462,8 @@ impl Mvcc {
 
     /// Makes a version current without a change in the history.
     fn set_base(&mut self, key: &[u8], data: VersionData) -> Written {
-        self.live.add(Version { key: KeyRef::Borrowed(key), data: &data });
+        self.live
+            .update(LiveSizes::of(Version { key: KeyRef::Borrowed(key), data: &data }), usize::add);
         let mut shared_key = None;
         let previous = self.index.insert_with(key, |stored_key, _| {
             shared_key = stored_key.shareable();
@@ -448,7 +475,8 @@ impl Mvcc {
     /// Takes note that `key` no longer has the `old` version. Returns its lease, if it was live.
     fn uncount(&mut self, key: &[u8], old: Option<SharedVersion>) -> Option<LeaseId> {
         let old = old.filter(|old| old.is_live())?;
-        self.live.subtract(Version { key: KeyRef::Borrowed(key), data: &old });
+        self.live
+            .update(LiveSizes::of(Version { key: KeyRef::Borrowed(key), data: &old }), usize::sub);
         Some(old.lease)
     }
 

@@ -13,7 +13,7 @@
 //! evicted session, and is rejected. Opening a session therefore needs no log entry, and eviction
 //! never causes a write to be applied twice.
 
-use crate::collections::cow_map::CowMap;
+use crate::collections::cow_map::{CowMap, Place};
 use crate::store::digest::Digest;
 use crate::store::failure::Failure;
 use raft_kv_protocol::api::{Name, Outcome, Session};
@@ -48,16 +48,19 @@ pub struct CachedResponse {
 
 impl Sessions {
     /// Returns the result of a write that must not be executed, with the index at which that result
-    /// arose: the cached one for a retry, or an error. Returns `None` for a new write at `index`.
+    /// arose: the cached one for a retry, or an error. For a new write at `index`, it returns
+    /// the place for [`Sessions::record`] instead.
+    #[inline(always)]
     pub(crate) fn cached(
         &self,
         session: &Session,
         user: Option<&Name>,
         digest: Digest,
         index: Index,
-    ) -> Option<(Index, Result<Outcome, Error>)> {
-        let cached = match self.by_client.get(&session.client) {
-            Some(known) => match session.sequence.cmp(&known.sequence) {
+    ) -> Result<(Index, Result<Outcome, Error>), Option<Place>> {
+        let found = self.by_client.locate(&session.client);
+        let cached = match found {
+            Some((_, known)) => match session.sequence.cmp(&known.sequence) {
                 Ordering::Equal if known.user.as_ref() == user && known.digest == digest => {
                     Some((known.last_used, known.result.map_err(Error::from)))
                 }
@@ -69,29 +72,35 @@ impl Sessions {
             }
             None => None,
         };
-        cached.filter(|_| !injected(Bug::AppliesTwice))
+        let cached = cached.filter(|_| !injected(Bug::AppliesTwice));
+        cached.ok_or(found.map(|(place, _)| place))
     }
 
     /// Caches the response to a session's newest write. Evicts sessions if there are more than
     /// `limit`.
-    pub(crate) fn record(&mut self, client: ClientId, response: CachedResponse, limit: usize) {
-        if let Some(known) = self.by_client.get_mut(&client) {
-            *known = response;
-            return;
-        }
-        self.by_client.insert(client, response);
-        if self.len() > limit.max(1) {
-            self.evict_oldest();
+    #[inline]
+    pub(crate) fn record(
+        &mut self,
+        (client, place): (ClientId, Option<Place>),
+        response: CachedResponse,
+        limit: usize,
+    ) {
+        let index = response.last_used;
+        let is_new = self.by_client.insert_at(place, &client, |_, _| response).is_none();
+        if is_new && self.len() > limit.max(1) {
+            self.evict_oldest(index);
         }
     }
 
     /// Evicts the least recently used sessions. Evicting a batch amortizes the full scan, and saves
     /// a second index ordered by last use.
-    fn evict_oldest(&mut self) {
+    ///
+    /// The sessions of the entry at `index` stay, because further commands may share that entry.
+    fn evict_oldest(&mut self, index: Index) {
         let mut uses: Vec<Index> =
             self.by_client.iter().map(|(_, known)| known.last_used).collect();
         let last_evicted = (uses.len() - 1) / EVICTION_DIVISOR;
-        self.evicted_up_to = *uses.select_nth_unstable(last_evicted).1;
+        self.evicted_up_to = index.prev().min(*uses.select_nth_unstable(last_evicted).1);
         let old: Vec<ClientId> = self
             .by_client
             .iter()

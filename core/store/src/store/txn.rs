@@ -56,6 +56,7 @@ struct OutcomeReader {
 
 impl Store {
     /// Checks that the chosen operations will succeed.
+    #[inline(always)]
     fn check_plan(&self, plan: &Plan<'_>) -> Result<(), Failure> {
         // Puts are checked before ranges, which decides the error if both fail, as in etcd.
         for op in &*plan.operations {
@@ -127,11 +128,31 @@ impl Store {
 
     /// Evaluates the comparisons of a transaction that is to be applied. Blocks if they need a cold
     /// value.
-    pub(super) fn plan<'a>(&self, txn: &'a Txn) -> Result<Result<Plan<'a>, Failure>, CorruptFile> {
-        let mut plan = Plan::default();
+    #[inline]
+    pub(super) fn plan<'a>(
+        &self,
+        txn: &'a Txn,
+        plan: &mut Plan<'a>,
+    ) -> Result<Result<(), Failure>, CorruptFile> {
+        if txn.compare.is_empty() && !txn.has_nested() {
+            (plan.path, plan.operations) = (1, Cow::Borrowed(txn.branch(true)));
+            return Ok(Ok(()));
+        }
+        self.compare(txn, plan)
+    }
+
+    #[inline(never)]
+    fn compare<'a>(
+        &self,
+        txn: &'a Txn,
+        plan: &mut Plan<'a>,
+    ) -> Result<Result<(), Failure>, CorruptFile> {
         let budget = &mut WorkBudget::new(usize::MAX);
-        match self.choose_branches(txn, &mut plan, &mut Comparisons::new(txn), budget) {
-            Ok(()) => Ok(Ok(Plan { loaded: budget.take_loaded(), ..plan })),
+        match self.choose_branches(txn, plan, &mut Comparisons::new(txn), budget) {
+            Ok(()) => {
+                plan.loaded = budget.take_loaded();
+                Ok(Ok(()))
+            }
             Err(ReadError::Failed(Error::TooManyOperations)) => {
                 Ok(Err(Failure::TooManyComparisons))
             }
@@ -145,13 +166,13 @@ impl Store {
         &mut self,
         index: Index,
         txn: &Txn,
-        mut plan: Plan<'_>,
+        plan: &mut Plan<'_>,
     ) -> Result<TxnOutcome, Failure> {
         if !plan.loaded.is_empty() {
             self.values.cache_compared(std::mem::take(&mut plan.loaded));
         }
         let mut replaced = 0;
-        self.check_plan(&plan)?;
+        self.check_plan(plan)?;
         if let Some(key) = txn.key_to_create() {
             self.claims.remove(key);
         }

@@ -64,6 +64,7 @@ pub enum Value {
 }
 
 impl Value {
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Inline { bytes, .. } => bytes.len(),

@@ -166,7 +166,7 @@ impl Inspected {
     pub fn check_commands(&self) -> Result<(), NodeError> {
         let Content::Intact(recovered) = &self.content else { return Ok(()) };
         let is_unknown = |entry: &Entry| match &entry.payload {
-            Payload::Command(bytes) => Command::decode(bytes).is_none(),
+            Payload::Command(bytes) => Command::decode_all(bytes).is_none(),
             Payload::Noop | Payload::Configuration(_) => false,
         };
         if recovered.durable.entries.iter().any(is_unknown) {

@@ -105,9 +105,21 @@ impl Stream {
                 tenure.iter_mut().for_each(|tenure| tenure.leave_runtime());
                 // The socket cannot be taken out of the TLS stream, so a duplicate replaces it.
                 let tcp = tls.get_mut().0;
-                *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())?;
+                *tcp = duplicate(tcp)?;
                 Ok(Self(Inner::Tls(tls, tenure)))
             }
+        }
+    }
+
+    /// Like [`Stream::move_to_current_runtime`], for a task that has moved while both runtimes go
+    /// on. Without a spare descriptor, the earlier runtime keeps waking the task.
+    pub fn follow_task(&mut self) {
+        let tcp = match &mut self.0 {
+            Inner::Plain(tcp) => tcp,
+            Inner::Tls(tls, _) => tls.get_mut().0,
+        };
+        if let Ok(moved) = duplicate(tcp) {
+            *tcp = moved;
         }
     }
 
@@ -123,6 +135,11 @@ impl Stream {
         }
         Ok(Pin::new(tls as &mut dyn Io))
     }
+}
+
+/// Another descriptor of the socket, which is registered with the calling task's runtime.
+fn duplicate(tcp: &TcpStream) -> io::Result<TcpStream> {
+    TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())
 }
 
 impl AsyncRead for Stream {

@@ -94,7 +94,6 @@ pub(crate) async fn answer(
     dialect: Dialect,
 ) -> Result<(Message, Charge), Error> {
     let status = if matches!(query, Query::Metrics) { status(api).await } else { None };
-    let prefixes = if matches!(query, Query::Load) { api.inbox.prefixes().await } else { None };
     let api = api.clone();
     let report = move || {
         let frame = match query {
@@ -104,8 +103,8 @@ pub(crate) async fn answer(
                 Frame::Clients(Ok(clients.map(|client| client.usage).collect()))
             }
             Query::Load => {
-                let load = prefixes.ok_or(Error::Unavailable);
-                Frame::Load(load.map(|load| Load { clients: api.budget.clients(), ..load }))
+                let load = api.inbox.prefixes().report();
+                Frame::Load(Ok(Load { clients: api.budget.clients(), ..load }))
             }
             Query::Diagnostics => Frame::Diagnostics(Box::new(diagnostics(&api))),
             Query::Metrics => Frame::Metrics(render(api, status)),

@@ -32,18 +32,20 @@ pub(crate) struct Orders {
 impl Orders {
     /// Commits the prepared order if it creates `cluster`, and returns whether it does.
     pub(crate) fn commit(&self, cluster: ClusterId) -> bool {
-        let prepared = self.prepared.borrow().clone();
-        let Some(order) = prepared.filter(|order| order.plan.cluster == cluster) else {
-            return false;
-        };
+        let Some(order) = self.prepared_for(cluster) else { return false };
         if self.committed.set(order).is_ok() {
             info!(target: "audit", user = ?ROOT, "audit: restore");
         }
         true
     }
+
+    fn prepared_for(&self, cluster: ClusterId) -> Option<RestoreOrder> {
+        self.prepared.borrow().clone().filter(|order| order.plan.cluster == cluster)
+    }
 }
 
-/// Takes a step of a restore. The caller must be [authorized](super::init::authorize).
+/// Takes a step of a restore. The caller must be [authorized](super::init::authorize). A commit
+/// closes all connections, so the caller [makes](Orders::commit) it once it has responded.
 ///
 /// # Errors
 /// Why the node declines.
@@ -75,7 +77,7 @@ pub(super) async fn step(api: &Api, step: RestoreStep) -> Result<(), RestoreRefu
             Ok(())
         }
         RestoreStep::Commit(cluster) => {
-            api.restore_orders.commit(cluster).then_some(()).ok_or_else(discarded)
+            api.restore_orders.prepared_for(cluster).map(drop).ok_or_else(discarded)
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Serves HTTP/1.1 and HTTP/2 connections on the node's ports.
 //!
 //! They run on a runtime of their own, so that parsing and large responses never delay the replica.
-//! A connection that upgrades to WebSocket moves to the driver's thread, which saves peers and
-//! pipelining clients two thread switches per message.
+//! A peer's connection moves to the driver's thread, which saves two thread switches per message.
+//! A WebSocket client's does so only [while the node is quiet](crate::api::websocket::placement).
 
 mod body;
 mod gate;
@@ -15,6 +15,7 @@ mod upload;
 use crate::api::admission::{Channel, Entrance};
 use crate::api::auth::Remote;
 use crate::api::http::response::{HttpResponse, rejection};
+use crate::api::websocket::placement::Placement;
 use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
 use crate::api::{Api, etcd, http};
 use crate::budget::meter::{self, Meter};
@@ -50,7 +51,6 @@ use std::future::{pending, ready};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::thread::available_parallelism;
 use std::time::Duration;
 use stream::SharedStream;
 use tokio::net::TcpStream;
@@ -64,9 +64,6 @@ use upload::Upload;
 
 /// The name of the threads that serve HTTP.
 pub const THREAD_NAME: &str = "http";
-
-/// Maximum number of those threads. More could not be kept busy by one replica.
-const THREADS_MAX: usize = 4;
 
 /// Maximum size of a request head. It fits a long percent-encoded key and the headers.
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -123,16 +120,17 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts serving `api` on `listener`. WebSocket connections move to the current runtime.
+    /// Starts serving `api` on `listener`. The connections of peers move to the current runtime.
     ///
     /// # Errors
     /// The port cannot be listened on, or no thread can be started.
     pub fn start(api: &Arc<Api>, listener: &mut Listener) -> Result<Self, NodeError> {
         let driver = runtime::Handle::current();
-        let runtime = new_runtime().map_err(|error| {
+        let runtime = new_runtime(api.threads).map_err(|error| {
             NodeError::other(format!("cannot start threads ({error}); free some resources"))
         })?;
         let http = runtime.handle().clone();
+        api.inbox.set_connection_threads(http.clone());
         let server = Self { runtime: Some(runtime) };
         let shared = Arc::new(Shared {
             api: api.clone(),
@@ -168,7 +166,7 @@ impl Server {
                     } else if is_exhausted {
                         return;
                     }
-                    let serving = turns::run(|| account.get(), None, serving);
+                    let serving = turns::run(|| account.get(), serving);
                     permit.unless_evicted(pin!(serving)).await;
                 }
             }
@@ -193,9 +191,7 @@ impl Drop for Server {
     }
 }
 
-/// Leaves at least half of the cores to the driver, the writer and other processes.
-fn new_runtime() -> io::Result<Runtime> {
-    let threads = available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, THREADS_MAX);
+fn new_runtime(threads: usize) -> io::Result<Runtime> {
     let mut builder = runtime::Builder::new_multi_thread();
     builder.worker_threads(threads).thread_name(THREAD_NAME).enable_all().build()
 }
@@ -518,11 +514,14 @@ impl Connection {
                 let connection = self.clone();
                 let dialed = request.headers().get(header::HOST).and_then(|it| it.to_str().ok());
                 let dialed = dialed.unwrap_or_default().to_owned();
-                self.switch_protocols(request, config, move |socket| {
-                    let transport = connection.shared.api.transport.clone();
-                    let on_admitted = move || connection.permit.admit_as_peer();
-                    accept::serve_peer(transport, socket, dialed, on_admitted)
-                })
+                let (response, serving) =
+                    self.switch_protocols(request, config, move |socket| {
+                        let transport = connection.shared.api.transport.clone();
+                        let on_admitted = move || connection.permit.admit_as_peer();
+                        accept::serve_peer(transport, socket, dialed, on_admitted)
+                    })?;
+                self.shared.driver.spawn(serving);
+                response
             }
             // The connection may have taken one of the `PEER_SLOTS`.
             CLIENT_PATH if self.shared.api.memory.is_exhausted() => return Err(OVERLOADED),
@@ -531,25 +530,30 @@ impl Connection {
                     websocket::config(self.shared.api.frame_bytes_max(), CLIENT_BUFFER_BYTES);
                 let config = config.write_buffer_size(CLIENT_BUFFER_BYTES);
                 let connection = self.clone();
-                self.switch_protocols(request, config, move |socket| async move {
+                let placement = Arc::<Placement>::default();
+                let own = placement.clone();
+                let serve = move |socket| async move {
                     let Self { shared, permit, remote, account, .. } = &*connection;
-                    let client =
-                        Box::pin(serve_client(&shared.api, permit, remote, account, socket));
-                    turns::run(|| account.get(), Some(&shared.api.turns), client).await;
-                })
+                    let client = serve_client(&shared.api, permit, remote, account, &own, socket);
+                    turns::run(|| account.get(), Box::pin(client)).await;
+                };
+                let (response, serving) = self.switch_protocols(request, config, serve)?;
+                let runtimes = [runtime::Handle::current(), self.shared.driver.clone()];
+                placement.spawn(runtimes, Box::pin(serving));
+                response
             }
             _ => return Ok(None),
         };
-        response.map(Some)
+        Ok(Some(response))
     }
 
-    /// Responds with `101 Switching Protocols`, and runs `serve` on the driver's thread.
-    fn switch_protocols<F: Future<Output = ()> + Send>(
+    /// Returns the response `101 Switching Protocols`, and the task that then runs `serve`.
+    fn switch_protocols<F: Future<Output = ()> + Send, S: FnOnce(Socket) -> F + Send>(
         &self,
         request: &mut Request<Body>,
         config: WebSocketConfig,
-        serve: impl FnOnce(Socket) -> F + Send + 'static,
-    ) -> Result<HttpResponse, Error> {
+        serve: S,
+    ) -> Result<(HttpResponse, impl Future<Output = ()> + Send + use<F, S>), Error> {
         let response = create_response_with_body(request, Body::empty)
             .map_err(|error| invalid(&format!("{error}; use the WebSocket protocol (RFC 6455)")))?;
         let upgraded = hyper::upgrade::on(request);
@@ -566,7 +570,6 @@ impl Connection {
             serve(meter::accept(websocket::stream(stream), meter, config).await).await;
         };
         let serving = Box::pin(serving);
-        self.shared.driver.spawn(async move { permit.unless_evicted(serving).await });
-        Ok(response)
+        Ok((response, async move { _ = permit.unless_evicted(serving).await }))
     }
 }

@@ -7,6 +7,7 @@
 //! until responses have been sent.
 
 mod codec;
+pub(crate) mod placement;
 
 use crate::api::admission::wrong_port;
 use crate::api::auth::Remote;
@@ -16,7 +17,7 @@ use crate::budget::meter::{self, SMALL_BYTES_MAX};
 use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
 use crate::driver::observers::{Subscription, next_report};
-use crate::inbox::{Format, Inbound, Ready, Responder, WatchStream, Watched};
+use crate::inbox::{self, Format, Ready, Responder, WatchStream, Watched};
 use crate::metrics::requests::{Batch, Outcome, Series};
 use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit, InUse};
 use crate::options::Traffic;
@@ -25,6 +26,7 @@ use crate::transport::handshake::receive_hello;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
+use placement::{Placement, Seat};
 use raft_kv_client::ClientError;
 use raft_kv_consensus::Change;
 use raft_kv_net::websocket::{
@@ -35,7 +37,7 @@ use raft_kv_protocol::api::{Caller, WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{NodeId, Revision};
 use raft_kv_protocol::request::Request;
-use raft_kv_protocol::wire::{Credentials, Frame, Welcome};
+use raft_kv_protocol::wire::{Credentials, Frame, RestoreStep, Welcome};
 use raft_kv_store::fair::Purpose;
 use std::future::pending;
 use std::sync::Arc;
@@ -62,8 +64,8 @@ const PAUSE_CHECK_INTERVAL: usize = 16;
 /// An observer is charged this fraction of the budget, for the work of 20 reports per second.
 const OBSERVER_DIVISOR: usize = 64;
 
-/// The initial capacity of a batch.
-const BATCH_CAPACITY: usize = 16;
+/// A connection keeps room for four times this many requests in flight, however few it has.
+const IN_FLIGHT_KEPT: usize = 16;
 
 /// How often a client is pinged, and its read limit renewed.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
@@ -95,12 +97,15 @@ pub(crate) async fn serve_client(
     permit: &ConnectionPermit,
     remote: &Remote,
     account: &CurrentAccount,
+    placement: &Placement,
     mut socket: Socket,
 ) {
     let (error, encoding) = match handshake(api, &mut socket).await {
         Ok((welcome, encoding)) => {
             let _waiting = api.inbox.start_waiting();
-            let mut connection = Connection::new(api, permit, remote, account, welcome, encoding);
+            let seat = Seat::new(placement, &api.seats);
+            let mut connection =
+                Connection::new(api, permit, remote, account, seat, welcome, encoding);
             connection.renew_read_limit(&mut socket);
             loop {
                 match connection.run(&mut socket).await {
@@ -140,6 +145,7 @@ struct Connection<'a> {
     caller: Caller,
     current_account: &'a CurrentAccount,
     account: Account,
+    seat: Seat<'a>,
     login: Login,
     welcome: Welcome,
     /// Whether the client has come through a relay, and is limited to the frames for that.
@@ -190,14 +196,13 @@ impl Login {
     }
 }
 
-type Requests = Vec<(Request, Responder)>;
-
 impl<'a> Connection<'a> {
     fn new(
         api: &'a Arc<Api>,
         permit: &'a ConnectionPermit,
         remote: &'a Remote,
         current_account: &'a CurrentAccount,
+        seat: Seat<'a>,
         welcome: Welcome,
         encoding: Encoding,
     ) -> Self {
@@ -211,6 +216,7 @@ impl<'a> Connection<'a> {
             caller: remote.caller(),
             current_account,
             account: current_account.get(),
+            seat,
             login: Login::Missing,
             welcome,
             is_relayed: false,
@@ -294,12 +300,15 @@ impl<'a> Connection<'a> {
                         return Err(ConnectionError::Closed("keepalive timed out".to_owned()));
                     }
                     self.unanswered_pings += u32::from(is_quiet);
+                    // A client that has become idle must not keep its seat.
+                    self.seat.record(false);
                     self.renew_read_limit(socket);
                     let ping = Message::Ping(Vec::new().into());
                     with_send_timeout(self.send_timeout(), socket.send(ping)).await
                 }
             };
             sent?;
+            self.settle(socket).await;
             pause_if_due().await;
         }
     }
@@ -311,7 +320,7 @@ impl<'a> Connection<'a> {
         socket: &mut Socket,
         mut received: Option<Result<Message, tungstenite::Error>>,
     ) -> Result<bool, ConnectionError> {
-        let (mut requests, mut total) = (Vec::with_capacity(BATCH_CAPACITY), 0);
+        let (mut requests, mut total) = (inbox::Batch::default(), 0);
         self.read_at = std::time::Instant::now();
         let result = loop {
             let bytes = received.iter().flatten().map(Message::len).sum();
@@ -338,10 +347,17 @@ impl<'a> Connection<'a> {
         result
     }
 
-    fn submit(&self, requests: &mut Requests) {
+    fn submit(&mut self, requests: &mut inbox::Batch) {
         if !requests.is_empty() {
-            let batch = Inbound::Client(self.caller.clone(), std::mem::take(requests));
-            self.api.inbox.send_for_client(batch);
+            let is_lone = self.api.inbox.submit_batch(requests);
+            self.seat.record(is_lone && self.watch.is_none());
+        }
+    }
+
+    /// Moves this task to the thread that suits its client.
+    async fn settle(&mut self, socket: &mut Socket) {
+        if self.seat.settle().await {
+            socket.get_mut().connection_mut().follow_task();
         }
     }
 
@@ -351,13 +367,16 @@ impl<'a> Connection<'a> {
         socket: &mut Socket,
         frame: Frame,
         bytes: usize,
-        requests: &mut Requests,
+        requests: &mut inbox::Batch,
     ) -> Result<(), ConnectionError> {
         self.in_use.get_or_insert_with(|| self.permit.usage().start());
         self.account.consumer().count_received(1, bytes);
         self.permit.usage().record_traffic(bytes);
         if !matches!(frame, Frame::Request { .. }) {
             self.submit(requests);
+            // Streams and transfers do not belong on the driver's thread.
+            self.seat.record(false);
+            self.settle(socket).await;
         }
         let frame = match frame {
             Frame::Goodbye(error) => return Err(ConnectionError::Closed(error.to_string())),
@@ -409,11 +428,9 @@ impl<'a> Connection<'a> {
             Frame::Request { id, request: request @ Request::Change { .. } } => {
                 self.submit(requests);
                 let checked = Box::pin(check_change(self.api, &self.caller, &request)).await;
-                checked.and_then(|()| self.admit(id, request, bytes)).map(|it| requests.push(it))
+                checked.and_then(|()| self.admit(id, request, bytes, requests))
             }
-            Frame::Request { id, request } => {
-                self.admit(id, request, bytes).map(|it| requests.push(it))
-            }
+            Frame::Request { id, request } => self.admit(id, request, bytes, requests),
             Frame::Watch(_) | Frame::Observe | Frame::Backup | Frame::Relay { .. }
                 if !self.permit.admit_as_client() =>
             {
@@ -468,13 +485,14 @@ impl<'a> Connection<'a> {
         if self.encoding == Encoding::Text { Format::Json } else { Format::Binary }
     }
 
-    /// Charges for a request that was encoded in `bytes`.
+    /// Charges for a request that was encoded in `bytes`, and adds it to `requests`.
     fn admit(
         &mut self,
         id: u64,
         request: Request,
         bytes: usize,
-    ) -> Result<(Request, Responder), Error> {
+        requests: &mut inbox::Batch,
+    ) -> Result<(), Error> {
         let (is_write, elements) = match &request {
             Request::Write { write, .. } => (true, write.shape().elements),
             Request::Read { read, .. } => (false, read.shape().elements),
@@ -492,7 +510,9 @@ impl<'a> Connection<'a> {
         let (series, read_at) = (self.api.methods.websocket(&request), self.read_at);
         self.in_flight.insert(id, InFlight { bytes, is_write, series, read_at });
         self.in_flight_bytes += bytes;
-        Ok((request, Responder::Socket(id, self.replies.clone(), charge, self.format())))
+        let responder = Responder::Socket(id, self.replies.clone(), charge, self.format());
+        self.api.inbox.prepare(requests, self.caller.clone(), request, responder);
+        Ok(())
     }
 
     async fn on_watch_request(&mut self, request: WatchRequest) -> Result<(), Error> {
@@ -534,8 +554,13 @@ impl<'a> Connection<'a> {
             Frame::Relay { to } => return self.relay(socket, to).await,
             Frame::Restore(step) => {
                 init::authorize(self.remote, "restore").map_err(ConnectionError::Protocol)?;
+                let committed = if let RestoreStep::Commit(it) = step { Some(it) } else { None };
                 let accepted = restore::step(self.api, step).await;
-                return self.feed(socket, Frame::RestoreAccepted(accepted)).await;
+                let committed = committed.filter(|_| accepted.is_ok());
+                self.feed(socket, Frame::RestoreAccepted(accepted)).await?;
+                let sent = with_send_timeout(SEND_TIMEOUT, socket.flush()).await;
+                committed.into_iter().for_each(|it| _ = self.api.restore_orders.commit(it));
+                return sent;
             }
             Frame::PermitBootstrap | Frame::PermitEmptyBootstrap => {
                 let ignores_archive = matches!(frame, Frame::PermitEmptyBootstrap);
@@ -554,8 +579,8 @@ impl<'a> Connection<'a> {
                 self.observing = Some(charge.map_err(ConnectionError::Protocol)?);
                 self.subscription = Some(self.api.observers.subscribe());
                 self.renew_read_limit(socket);
-                // An empty batch wakes the driver, so that it publishes the first report.
-                self.api.inbox.send_for_client(Inbound::Client(Caller::Node, Vec::new()));
+                // The driver publishes the first report.
+                self.api.inbox.wake_driver();
                 return Ok(());
             }
             _ => Err(invalid("unexpected frame; send a request, a watch or an observe frame")),
@@ -632,6 +657,9 @@ impl<'a> Connection<'a> {
                 continue;
             };
             measured.add(series, read_at, Outcome::of(&response));
+            if let Ok(reply) = &response {
+                self.api.inbox.prefixes().local().on_reply(reply);
+            }
             self.in_flight_bytes -= bytes;
             let bytes_max = self.api.frame_bytes_max();
             let frame =
@@ -639,7 +667,7 @@ impl<'a> Connection<'a> {
             self.feed_charged(socket, frame, charge).await?;
         }
         drop(measured);
-        self.in_flight.shrink_to(4 * self.in_flight.len().max(BATCH_CAPACITY));
+        self.in_flight.shrink_to(4 * self.in_flight.len().max(IN_FLIGHT_KEPT));
         let (api, limit, is_quiet) = (self.api, self.send_timeout(), self.in_flight.is_empty());
         let Some(queued) = self.watch.as_ref().map(WatchStream::backlog) else {
             return with_send_timeout(limit, socket.flush()).await;

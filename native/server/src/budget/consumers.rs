@@ -53,7 +53,7 @@ pub(crate) struct Consumer {
     requests: AtomicU64,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
-    pub(super) work: AtomicU64,
+    pub(crate) work: AtomicU64,
     pub(super) refusals: AtomicU64,
     pub(super) memory_bytes: AtomicU64,
     pub(crate) watches: AtomicU64,
@@ -65,9 +65,7 @@ pub(crate) struct Consumer {
 pub(super) struct Threads {
     /// Held while one of its large messages is converted.
     pub(super) converting: Arc<Mutex<()>>,
-    /// Held by its one WebSocket connection that is in line for the driver's thread.
-    pub(super) in_line: Mutex<()>,
-    /// Its share of the HTTP threads.
+    /// Its share of the connection threads.
     pub(super) turns: Turns,
 }
 

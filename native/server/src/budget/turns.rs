@@ -5,7 +5,7 @@
 //! of time together, and once it is used up they wait in line while the others run.
 
 use super::Account;
-use crate::budget::slice::{SLICE, Turns};
+use crate::budget::slice::SLICE;
 use futures_util::future::poll_immediate;
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -32,24 +32,15 @@ pub(crate) async fn pause_if_due() {
     }
 }
 
-/// Runs a client's task, which is polled only while its slice lasts.
-///
-/// On the driver's thread, all clients have one `shared` slice, in whose line each takes one place.
-/// Elsewhere each has its own.
+/// Runs a client's task, which is polled only while the slice of its client lasts.
 pub(crate) async fn run<F: Future + Unpin>(
     account: impl Fn() -> Account,
-    shared: Option<&Turns>,
     mut task: F,
 ) -> F::Output {
     loop {
         let account = account();
-        let turns = shared.unwrap_or(&account.consumer().threads.turns);
+        let turns = &account.consumer().threads.turns;
         if turns.is_used_up() {
-            let _place = if shared.is_some() {
-                Some(account.consumer().threads.in_line.lock().await)
-            } else {
-                None
-            };
             turns.wait().await;
         }
         while account.budget().memory.is_exhausted() {
@@ -83,7 +74,7 @@ mod tests {
         let memory = &account.budget().memory;
         memory.gauge.set(heap.clone()).unwrap();
         memory.read();
-        let mut task = Box::pin(run(|| account.clone(), None, std::future::ready(())));
+        let mut task = Box::pin(run(|| account.clone(), std::future::ready(())));
         assert_eq!(poll_immediate(&mut task).await, None);
         heap.0.store(0, Relaxed);
         memory.read();
@@ -92,21 +83,19 @@ mod tests {
 
     #[tokio::test]
     async fn other_tasks_run_after_one_slice_however_many_of_a_client_are_ready() {
-        for shared in [None, Some(Arc::new(Turns::default()))] {
-            let finished = Arc::new(AtomicU64::new(0));
-            let tasks = accounts::<10>(Tenant::Address).map(|account| {
-                let (shared, finished) = (shared.clone(), finished.clone());
-                let work = Box::pin(async move {
-                    std::thread::sleep(SLICE);
-                    finished.fetch_add(1, Relaxed);
-                });
-                tokio::spawn(async move { run(|| account.clone(), shared.as_deref(), work).await })
+        let finished = Arc::new(AtomicU64::new(0));
+        let tasks = accounts::<10>(Tenant::Address).map(|account| {
+            let finished = finished.clone();
+            let work = Box::pin(async move {
+                std::thread::sleep(SLICE);
+                finished.fetch_add(1, Relaxed);
             });
-            let other = tokio::spawn(async move { finished.load(Relaxed) });
-            assert_eq!(other.await.unwrap(), 1);
-            for task in tasks {
-                task.await.unwrap();
-            }
+            tokio::spawn(async move { run(|| account.clone(), work).await })
+        });
+        let other = tokio::spawn(async move { finished.load(Relaxed) });
+        assert_eq!(other.await.unwrap(), 1);
+        for task in tasks {
+            task.await.unwrap();
         }
     }
 }

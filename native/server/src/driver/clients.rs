@@ -2,24 +2,26 @@
 
 use super::Shared;
 use crate::budget::{Account, Charge, MemoryBudget};
-use crate::driver::instruments::RequestKind;
-use crate::driver::prefixes::Prefixes;
-use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink};
+use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink, is_awaited};
+use crate::metrics::requests::RequestKind;
 use hashbrown::HashMap;
-use raft_kv_protocol::api::{Read, WatchEvent, WatchResponse, Write};
+use raft_kv_protocol::api::{Caller, Read, WatchEvent, WatchResponse, Write};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
 use raft_kv_protocol::request::{Request, Response};
-use raft_kv_protocol::time::Instant;
+use raft_kv_replica::{Checked, Input};
 use raft_kv_store::fair::{Demand, Flow, Holder, Purpose, share_max};
 use raft_kv_store::{Accounts, Framing};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use tokio::task::JoinSet;
 
 /// A reply up to this size may count as part of its request, so that it does not wait behind lists.
 const SHORT_REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// The driver delivers fewer responses itself. Each wakes a task, which takes a system call if that
+/// is on another thread.
+const HANDED_RESPONSES_MIN: usize = 4;
 
 /// What the names of its fields add to each of the gateway's copies of an event, in bytes.
 const FIELD_NAME_BYTES: usize = 64;
@@ -28,9 +30,17 @@ const FIELD_NAME_BYTES: usize = 64;
 pub(super) struct Clients {
     budget: Arc<MemoryBudget>,
     inbox: Inbox,
-    requests: HashMap<Ticket, (Responder, RequestKind, Reservation)>,
+    requests: HashMap<Ticket, Recipient>,
     streams: HashMap<Ticket, Stream>,
-    pub(super) prefixes: Prefixes,
+}
+
+/// Where the response to a request goes. What the request waits for is in the replica's record.
+#[derive(Debug)]
+struct Recipient {
+    responder: Responder,
+    kind: RequestKind,
+    is_awaited: bool,
+    reservation: Reservation,
 }
 
 #[derive(Debug)]
@@ -43,13 +53,27 @@ struct Stream {
 }
 
 #[derive(Debug, Default)]
-struct Reservation {
+pub(super) struct Reservation {
     charge: Option<Charge>,
     /// The task that waits for room. Dropping it ends the wait.
     waiting: Option<JoinSet<()>>,
 }
 
 impl Reservation {
+    /// Reserves the memory of a reply for `responder`.
+    pub(super) fn reserve_reply(
+        &mut self,
+        responder: &Responder,
+        demand: Demand,
+        inbox: &Inbox,
+    ) -> bool {
+        let Some((request, format)) = responder.payer() else { return true };
+        let bytes = format.memory(demand);
+        let purposes = [request.purpose(), Purpose::Reply];
+        let purposes = &purposes[usize::from(bytes > SHORT_REPLY_BYTES_MAX)..];
+        self.reserve(request.account(), purposes, bytes, demand, inbox)
+    }
+
     /// Reserves `bytes` for the first of `purposes` that has room, or waits under the last.
     fn reserve(
         &mut self,
@@ -86,62 +110,67 @@ impl Reservation {
 }
 
 impl Clients {
-    pub(super) fn new(shared: &Shared, now: Instant) -> Self {
+    pub(super) fn new(shared: &Shared) -> Self {
         Self {
             budget: shared.budget.clone(),
             inbox: shared.inbox.clone(),
             requests: HashMap::new(),
             streams: HashMap::new(),
-            prefixes: Prefixes::new(now),
         }
     }
 
-    /// Adds a request to the load of its client and of its keys, unless it is the node's own.
-    pub(super) fn count(&mut self, request: &Request, kind: RequestKind, responder: &Responder) {
-        let Some((charge, _)) = responder.payer() else { return };
-        let consumer = charge.account().consumer();
-        match kind {
-            RequestKind::Read => consumer.reads.fetch_add(1, Relaxed),
-            RequestKind::Write => consumer.writes.fetch_add(1, Relaxed),
-            RequestKind::Other => return,
-        };
-        self.prefixes.on_request(request);
-    }
-
-    pub(super) fn add_request(&mut self, ticket: Ticket, responder: Responder, kind: RequestKind) {
-        self.requests.insert(ticket, (responder, kind, Reservation::default()));
+    /// Keeps the responder of a request, and returns the request as the replica's input.
+    #[inline]
+    pub(super) fn add_request(
+        &mut self,
+        ticket: Ticket,
+        caller: Caller,
+        checked: Checked,
+        responder: Responder,
+    ) -> Input {
+        let (kind, is_awaited) =
+            (RequestKind::of(checked.request()), is_awaited(checked.request()));
+        let input = responder.input(ticket, caller, checked);
+        let recipient = Recipient { responder, kind, is_awaited, reservation: Default::default() };
+        self.requests.insert(ticket, recipient);
+        input
     }
 
     /// Removes the requests whose clients have gone, except those that `must_finish`.
     pub(super) fn take_abandoned(
         &mut self,
         must_finish: impl Fn(Ticket) -> bool,
-    ) -> impl Iterator<Item = (Ticket, RequestKind)> {
-        let abandoned = self.requests.extract_if(move |ticket, (responder, ..)| {
+    ) -> Vec<(Ticket, RequestKind)> {
+        let abandoned = self.requests.extract_if(move |ticket, Recipient { responder, .. }| {
             responder.is_abandoned() && !must_finish(*ticket)
         });
-        abandoned.map(|(ticket, (_, kind, _))| (ticket, kind))
+        let abandoned = Vec::from_iter(abandoned);
+        self.inbox.on_dropped(abandoned.iter().filter(|(_, it)| it.is_awaited).count());
+        abandoned.into_iter().map(|(ticket, recipient)| (ticket, recipient.kind)).collect()
     }
 
-    /// Shows a response to `observe` and delivers it, unless its request was abandoned.
+    /// Shows each response to `observe` and delivers it, unless its request was abandoned.
     pub(super) fn respond(
         &mut self,
-        ticket: Ticket,
-        response: Response,
-        observe: impl FnOnce(RequestKind, &Response),
+        responses: Vec<(Ticket, Response)>,
+        mut observe: impl FnMut(RequestKind, &Response),
     ) {
-        let Some((responder, kind, reservation)) = self.requests.remove(&ticket) else { return };
-        observe(kind, &response);
-        if let (Ok(reply), Some(_)) = (&response, responder.payer()) {
-            self.prefixes.on_reply(reply);
+        let mut awaited = 0;
+        let mut deliveries = Vec::with_capacity(responses.len());
+        for (ticket, response) in responses {
+            let Some(recipient) = self.requests.remove(&ticket) else { continue };
+            observe(recipient.kind, &response);
+            awaited += usize::from(recipient.is_awaited);
+            deliveries.push((recipient.responder, response, recipient.reservation));
         }
-        // A wait for memory has counted its own refusal.
-        if let (Err(Error::Overloaded { .. }), None) = (&response, &reservation.waiting)
-            && let Some((charge, _)) = responder.payer()
-        {
-            charge.account().refuse();
-        }
-        responder.send(response, reservation.charge);
+        self.inbox.on_responses(awaited);
+        let is_few = deliveries.len() < HANDED_RESPONSES_MIN;
+        let deliver_all = move || {
+            for (responder, response, reservation) in deliveries {
+                deliver(responder, response, reservation);
+            }
+        };
+        if is_few { deliver_all() } else { self.inbox.run_beside_connections(deliver_all) }
     }
 
     pub(super) fn open_stream(&mut self, ticket: Ticket, sink: WatchSink) {
@@ -171,7 +200,7 @@ impl Clients {
     /// Keeps the result of a wait for the replica's next reservation.
     pub(super) fn on_room(&mut self, holder: Holder, charge: Option<Charge>) {
         let reservation = match holder {
-            Holder::Reply(ticket) => self.requests.get_mut(&ticket).map(|(.., charge)| charge),
+            Holder::Reply(ticket) => self.requests.get_mut(&ticket).map(|it| &mut it.reservation),
             Holder::Changes(ticket) => {
                 self.streams.get_mut(&ticket).map(|stream| &mut stream.reservation)
             }
@@ -185,16 +214,9 @@ impl Clients {
 impl Accounts for Clients {
     fn reserve(&mut self, demand: Demand) -> bool {
         match demand.holder {
-            Holder::Reply(ticket) => {
-                let Some((responder, _, reservation)) = self.requests.get_mut(&ticket) else {
-                    return true;
-                };
-                let Some((request, format)) = responder.payer() else { return true };
-                let bytes = format.memory(demand);
-                let purposes = [request.purpose(), Purpose::Reply];
-                let purposes = &purposes[usize::from(bytes > SHORT_REPLY_BYTES_MAX)..];
-                reservation.reserve(request.account(), purposes, bytes, demand, &self.inbox)
-            }
+            Holder::Reply(ticket) => self.requests.get_mut(&ticket).is_none_or(|recipient| {
+                recipient.reservation.reserve_reply(&recipient.responder, demand, &self.inbox)
+            }),
             Holder::Changes(ticket) => {
                 let Some(Stream { sink, reservation, charges }) = self.streams.get_mut(&ticket)
                 else {
@@ -235,6 +257,17 @@ impl Accounts for Clients {
     fn release(&mut self, stream: Ticket) {
         self.on_room(Holder::Changes(stream), None);
     }
+}
+
+/// Sends `response`, with the memory that is reserved for it.
+pub(super) fn deliver(responder: Responder, response: Response, reservation: Reservation) {
+    // A wait for memory has counted its own refusal.
+    if let (Err(Error::Overloaded { .. }), None) = (&response, &reservation.waiting)
+        && let Some((charge, _)) = responder.payer()
+    {
+        charge.account().refuse();
+    }
+    responder.send(response, reservation.charge);
 }
 
 /// Whether a node that is short of memory refuses a request: a client's put, grant, or read of

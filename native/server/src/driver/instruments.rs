@@ -1,15 +1,14 @@
 //! Derives the node's [metrics](crate::metrics) and history from what the driver sees.
 
 use crate::metrics::Metrics;
-use crate::metrics::requests::Outcome;
+use crate::metrics::requests::{Outcome, RequestKind};
 use raft_kv_consensus::{Event, Raft, RoleName};
 use raft_kv_disk::measurements::histogram::Counts;
 use raft_kv_disk::throttle::Throttle;
 use raft_kv_net::clock::wall_time;
-use raft_kv_protocol::api::Read;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_protocol::request::{Request, Response, Status};
+use raft_kv_protocol::request::{Response, Status};
 use raft_kv_protocol::telemetry::mass_delete::{MassDelete, MassDeletes};
 use raft_kv_protocol::telemetry::node_history::{Alarm, NodeEvent, Sample};
 use raft_kv_protocol::time::{Instant, UnixTime};
@@ -24,26 +23,6 @@ use tracing::{info, warn};
 const POLL_INTERVAL_US: u64 = 100_000;
 
 const SECOND_US: u64 = 1_000_000;
-
-/// What a request counts as in the history's samples.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum RequestKind {
-    Write,
-    Read,
-    Other,
-}
-
-impl RequestKind {
-    pub(super) fn of(request: &Request) -> Self {
-        match request {
-            Request::Write { .. } => Self::Write,
-            // Nodes read this themselves, to check a client's credentials.
-            Request::Read { read: Read::Auth(_), .. } => Self::Other,
-            Request::Read { .. } => Self::Read,
-            _ => Self::Other,
-        }
-    }
-}
 
 /// The driver's side of the measurements.
 #[derive(Debug)]
@@ -138,6 +117,11 @@ impl Instruments {
     /// Counts a request whose client has left.
     pub(super) fn on_abandoned(&mut self, kind: RequestKind) {
         self.on_response(kind, &Err(Error::OutcomeUnknown));
+    }
+
+    /// Counts reads that other threads have served.
+    pub(super) fn on_shared_reads(&mut self, count: u64) {
+        self.served[RequestKind::Read as usize] += count;
     }
 
     /// Counts a response to a client.

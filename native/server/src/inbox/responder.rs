@@ -4,8 +4,9 @@ use super::{CallContext, Format};
 use crate::budget::Charge;
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::id::Ticket;
-use raft_kv_protocol::request::{Request, Response};
-use raft_kv_replica::Input;
+use raft_kv_protocol::request::Response;
+use raft_kv_replica::{Checked, Input};
+use raft_kv_store::fair::Flow;
 use tokio::sync::{mpsc, oneshot};
 
 /// Where the response to one request goes. It keeps the request charged until then.
@@ -38,12 +39,27 @@ impl Responder {
         }
     }
 
+    /// Whose share of the node the request takes.
+    pub(crate) fn flow(&self) -> Flow {
+        self.payer().map(|(charge, _)| charge.account().flow()).unwrap_or_default()
+    }
+
+    pub(crate) fn charged_bytes(&self) -> usize {
+        self.payer().map_or(0, |(charge, _)| charge.bytes())
+    }
+
+    /// Whether the node retries the request.
+    pub(crate) fn is_call(&self) -> bool {
+        matches!(self, Self::Call(..))
+    }
+
     /// The replica's input for the request.
-    pub fn input(&self, ticket: Ticket, caller: Caller, request: Request) -> Input {
-        let flow = self.payer().map(|(charge, _)| charge.account().flow()).unwrap_or_default();
-        match self {
-            Self::Call(..) => Input::Call { ticket, flow, caller, request },
-            Self::Attempt(_) | Self::Socket(..) => Input::Client { ticket, flow, caller, request },
+    pub fn input(&self, ticket: Ticket, caller: Caller, request: Checked) -> Input {
+        let flow = self.flow();
+        if self.is_call() {
+            Input::Call { ticket, flow, caller, request }
+        } else {
+            Input::Client { ticket, flow, caller, request }
         }
     }
 

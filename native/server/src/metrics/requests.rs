@@ -5,7 +5,9 @@
 
 use hyper::{HeaderMap, StatusCode};
 use raft_kv_disk::measurements::histogram::Histogram;
+use raft_kv_protocol::api::Read;
 use raft_kv_protocol::error::Error;
+use raft_kv_protocol::request::Request;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -21,6 +23,26 @@ pub(crate) const CLIENT_VERSIONS: [&str; 6] = ["unknown", "3.3", "3.4", "3.5", "
 
 /// The number of gRPC's status codes.
 pub(crate) const CODES: usize = Code::Unauthenticated as usize + 1;
+
+/// What a request counts as in the history's samples, and in the load of its client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RequestKind {
+    Write,
+    Read,
+    Other,
+}
+
+impl RequestKind {
+    pub(crate) fn of(request: &Request) -> Self {
+        match request {
+            Request::Write { .. } => Self::Write,
+            // Nodes read this themselves, to check a client's credentials.
+            Request::Read { read: Read::Auth(_), .. } => Self::Other,
+            Request::Read { .. } => Self::Read,
+            _ => Self::Other,
+        }
+    }
+}
 
 /// The calls of one method, over gRPC and through the gateway.
 #[derive(Debug, Default)]

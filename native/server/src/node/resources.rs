@@ -1,4 +1,4 @@
-//! Divides the node's memory between its consumers.
+//! Divides the node's memory and its cores between their consumers.
 
 use crate::api::Capacity;
 use crate::budget::{ELEMENT_BYTES, NO_LOGIN_DIVISOR, REQUEST_BYTES, REQUEST_COPIES};
@@ -31,6 +31,15 @@ const LOG_BYTES_MIN: usize = 12 << 20;
 
 /// The largest budget for clients, in bytes. More would only let queues grow.
 const BUDGET_BYTES_MAX: usize = u32::MAX as usize;
+
+/// A node has at most one connection thread, and one job for large results, for each this many
+/// bytes that its clients get. Each has memory of its own that no budget counts.
+const CLIENT_BYTES_PER_THREAD: usize = 64 << 20;
+
+/// The cores that the process may use, within its affinity and the limit of its cgroup.
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
 
 /// The memory that is set aside for replicating requests of `bytes_max`.
 fn replication_bytes(bytes_max: usize) -> u64 {
@@ -102,6 +111,14 @@ impl MemoryPlan {
         self.capacity_bytes as u64
     }
 
+    /// How many threads serve connections, and how many jobs may build large results, on `cores`.
+    /// Two cores are left to the driver and the writer.
+    fn threads(self, cores: usize) -> (usize, usize) {
+        let threads_max = self.client_bytes / CLIENT_BYTES_PER_THREAD;
+        let jobs = (cores / 2).min(threads_max).max(Limits::default().query_jobs_max);
+        (cores.saturating_sub(2).min(threads_max).max(1), jobs)
+    }
+
     /// The default limits of the replica, lowered where they would take too much of the memory.
     pub(crate) fn limits(self) -> Limits {
         let default = Limits::default();
@@ -113,7 +130,8 @@ impl MemoryPlan {
             snapshot_log_entries: default.snapshot_log_entries.min(entries(log_bytes)),
             log_keep_bytes: default.log_keep_bytes.min(log_bytes_max / 4),
             log_bytes_max,
-            // The dirty values share their memory with the log, as long as that has them.
+            query_jobs_max: self.threads(cores()).1,
+            // A dirty value with an entry of its own shares its memory with the log.
             values: ValueLimits {
                 cache_bytes: self.capacity_bytes as u64 / 4,
                 dirty_bytes_max: log_bytes_max as u64,
@@ -135,7 +153,7 @@ impl MemoryPlan {
         // Callers without a log-in can briefly hold twice their share.
         let connection_bytes = self.client_bytes / 5 * 2 - 2 * budget_bytes / NO_LOGIN_DIVISOR;
         let clients_max = clients_max.unwrap_or(connection_bytes / SLOT_BYTES);
-        Capacity { clients_max, connection_bytes, budget_bytes }
+        Capacity { clients_max, connection_bytes, budget_bytes, threads: self.threads(cores()).0 }
     }
 }
 
@@ -167,9 +185,10 @@ mod tests {
     fn limits_are_lowered_only_on_a_small_machine() {
         let large @ Limits { reply_bytes_max, requests_max, log_bytes_max, values, .. } =
             MemoryPlan::new(16 << 30).limits();
+        let default = Limits { query_jobs_max: large.query_jobs_max, ..Limits::default() };
         assert_eq!(
             large,
-            Limits { reply_bytes_max, requests_max, log_bytes_max, values, ..Limits::default() }
+            Limits { reply_bytes_max, requests_max, log_bytes_max, values, ..default }
         );
         assert_eq!(log_bytes_max, (7_257 << 20) / 8);
         let Limits { snapshot_log_bytes, log_keep_bytes, write_window_bytes, .. } =
@@ -177,6 +196,13 @@ mod tests {
         assert!(snapshot_log_bytes + log_keep_bytes + write_window_bytes < 25 << 20);
         let tiny = MemoryPlan::new(0).limits();
         assert!(tiny.write_window_bytes > tiny.request_bytes_max);
+    }
+
+    #[test]
+    fn threads_and_jobs_follow_the_cores_within_the_memory() {
+        let threads = |(mib, cores): (u64, usize)| MemoryPlan::new(mib << 20).threads(cores);
+        let machines = [(16_384, 1), (16_384, 2), (16_384, 4), (16_384, 16), (512, 64)];
+        assert_eq!(machines.map(threads), [(1, 2), (1, 2), (2, 2), (14, 8), (2, 2)]);
     }
 
     #[test]

@@ -152,7 +152,7 @@ impl Cluster {
                 ticket: Ticket(self.now.0),
                 flow: Default::default(),
                 caller: Caller::Anonymous,
-                request,
+                request: request.into(),
             },
         ));
     }
@@ -166,7 +166,7 @@ impl Cluster {
                 ticket: Ticket(0),
                 flow: Default::default(),
                 caller: Caller::Anonymous,
-                request,
+                request: request.into(),
             },
         );
         self.nodes[node].effects().reply.remove(0).1

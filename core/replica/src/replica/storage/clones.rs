@@ -11,7 +11,7 @@ use raft_kv_protocol::id::{EntryId, Ticket};
 /// Who holds a clone of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CloneHolder {
-    /// A [job](crate::replica::Job), until its result is stepped.
+    /// A [job](crate::replica::Job), until its result is stepped, or a [view](crate::ReadView).
     Job,
     /// The checkpoint, until it is prepared.
     Checkpoint,

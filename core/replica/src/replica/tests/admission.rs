@@ -40,7 +40,10 @@ fn call_as(replica: &mut Replica, user: &str, request: impl Into<Request>) -> (R
     let flow = Flow::default();
     let request = request.into();
     let before = replica.state.raft.log().last_index();
-    replica.step(replica.state.now, Input::Client { ticket: Ticket(1), flow, caller, request });
+    replica.step(
+        replica.state.now,
+        Input::Client { ticket: Ticket(1), flow, caller, request: request.into() },
+    );
     let response = run(replica, |_| false).or_else(|| {
         assert!(replica.deadline() <= replica.state.now);
         run(replica, |_| false)

@@ -212,7 +212,8 @@ impl Cluster {
         let ticket = self.last_ticket;
         let flow = self.flow;
         let caller = Caller::Anonymous;
-        self.inputs.push((node, Input::Call { ticket, flow, caller, request: request.into() }));
+        self.inputs
+            .push((node, Input::Call { ticket, flow, caller, request: request.into().into() }));
         ticket
     }
 

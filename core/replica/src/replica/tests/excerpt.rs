@@ -30,7 +30,10 @@ fn node_that_is_cut_off_for_a_minute_shows_keys_only_to_root() {
         let request =
             Request::Read { read: Read::get("a".into()), consistency: Consistency::Local };
         let (ticket, flow, caller) = (Ticket(1), Flow::default(), user(name));
-        replica.step(replica.state.now, Input::Client { ticket, flow, caller, request });
+        replica.step(
+            replica.state.now,
+            Input::Client { ticket, flow, caller, request: request.into() },
+        );
         let is_read = replica.effects().reply.pop().unwrap().1.is_ok();
         (is_read, contents(replica, user(name), FIRST).unwrap()[0] != Hidden)
     };
@@ -43,7 +46,10 @@ fn node_that_is_cut_off_for_a_minute_shows_keys_only_to_root() {
 fn contents(replica: &mut Replica, caller: Caller, first: u64) -> Result<Vec<EntryContent>, Error> {
     let flow = Flow::default();
     let request = Request::LogExcerpt { first: Index(first) };
-    replica.step(replica.state.now, Input::Client { ticket: Ticket(1), flow, caller, request });
+    replica.step(
+        replica.state.now,
+        Input::Client { ticket: Ticket(1), flow, caller, request: request.into() },
+    );
     let (_, response) = replica.effects().reply.pop().expect("the node responds at once");
     let Reply::LogExcerpt(excerpt) = response? else { panic!("another reply") };
     Ok(excerpt.entries.into_iter().map(|entry| entry.content).collect())

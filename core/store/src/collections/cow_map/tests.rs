@@ -77,8 +77,18 @@ fn behaves_like_a_btree_map_and_clones_are_isolated() {
         }
         let probe = rng.next_u32() % 5_000;
         assert_eq!(map.get(&probe), model.get(&probe));
-        let present: Vec<_> = [probe, key].iter().filter_map(|key| model.get(key)).collect();
-        assert_eq!(map.get_many(&[&probe, &key], |_| {}), present);
+        let search = |keys: &Vec<u32>, key: &u32| keys.binary_search(key);
+        let (places, found) = map.locate_many(&[&probe, &key], search, |_| {});
+        assert_eq!(found, [model.get(&probe), model.get(&key), None]);
+        assert_eq!(map.locate(&probe).map(|(_, value)| value), model.get(&probe));
+        if let Some(known) = model.get_mut(&probe) {
+            // Only the first place is right.
+            let place = Some(places[step as usize % 3]);
+            assert_eq!(
+                map.insert_at(place, &probe, |_, _| step),
+                Some(std::mem::replace(known, step))
+            );
+        }
         assert!(map.iter_from(&probe).take(3).eq(model.range(probe..).take(3)));
         assert_eq!(map.iter_after(Some(&probe)).next(), model.range(probe + 1..).next());
         assert_eq!((map.len(), map.last()), (model.len(), model.last_key_value()));

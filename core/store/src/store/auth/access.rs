@@ -83,6 +83,7 @@ impl Auth {
     }
 
     /// Returns `None` if `caller` may do everything.
+    #[inline]
     fn restrictions(&self, caller: &Caller) -> Result<Option<Restricted<'_>>, AuthError> {
         let user = match caller {
             Caller::Untrusted { has_token: false } => return Err(AuthError::LoginRequired),
@@ -177,7 +178,13 @@ impl Store {
     }
 
     /// Checks that `caller` may execute `write` in the current state.
+    #[inline]
     pub fn authorize_write(&self, caller: &Caller, write: &Write) -> Verdict {
+        let is_open = matches!(caller, Caller::Anonymous) && !self.auth.is_enabled();
+        if is_open { Ok(()) } else { self.check_write(caller, write) }
+    }
+
+    fn check_write(&self, caller: &Caller, write: &Write) -> Verdict {
         let Some(user) = self.auth.restrictions(caller)? else { return Ok(()) };
         match write {
             Write::Txn(txn) => user.txn(txn, &self.leases),

@@ -70,6 +70,7 @@ impl Summary<Arc<Chunk>> for Turnover {
 }
 
 impl Chunk {
+    #[inline(always)]
     fn push(&mut self, key: KeyRef<'_>, change: StoredChange) {
         self.turnover.0 += usize::from(change.with_key(key).creates_or_deletes());
         self.keys.push(key);
@@ -155,16 +156,14 @@ impl History {
         visit_chunk(&self.newest)
     }
 
-    /// Appends a change to `key`, which must follow all others, and returns it.
-    pub(super) fn push(&mut self, key: KeyRef<'_>, change: StoredChange) -> Change<'_> {
+    /// Appends a change to `key`, which must follow all others.
+    #[inline]
+    pub(super) fn push(&mut self, key: KeyRef<'_>, change: StoredChange) {
         if self.newest.changes.len() == CHUNK_LEN {
             self.seal();
         }
         self.len += 1;
-        let newest = Arc::make_mut(&mut self.newest);
-        let at = newest.changes.len();
-        newest.push(key, change);
-        newest.changes[at].with_key(newest.keys.get(at))
+        Arc::make_mut(&mut self.newest).push(key, change);
     }
 
     #[cold]

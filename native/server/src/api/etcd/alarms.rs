@@ -1,22 +1,21 @@
 //! etcd's alarms: those that an administrator has raised, and those that a node's status implies.
 
 use super::backend::Backend;
-use raft_kv_consensus::DiskHealth;
 use raft_kv_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, AlarmType};
 use raft_kv_protocol::api::{Alarm, Write};
 use raft_kv_protocol::error::AlarmKind;
 use raft_kv_protocol::id::{NodeId, Revision};
-use raft_kv_protocol::request;
+use raft_kv_replica::Overview;
 use std::collections::BTreeSet;
 use tonic::Status;
 
 /// All alarms that a node reports. Those that nobody has raised end with their cause. Clients take
 /// any alarm for a cluster that refuses writes, so one that stops nothing is left out.
-pub(super) fn reported(status: &request::Status) -> BTreeSet<Alarm> {
-    let is_full = status.store.is_full() || status.disk == DiskHealth::Full;
-    let no_space = is_full.then_some(Alarm { kind: AlarmKind::NoSpace, node: status.node });
-    let suspects = status.state_check.suspects.iter();
+pub(super) fn reported(node: NodeId, status: &Overview) -> BTreeSet<Alarm> {
+    let is_full = status.store.is_full() || status.is_disk_full;
+    let no_space = is_full.then_some(Alarm { kind: AlarmKind::NoSpace, node });
+    let suspects = status.suspects.iter();
     let corrupt = suspects.map(|node| Alarm { kind: AlarmKind::Corrupt, node: *node });
     status
         .alarms
@@ -39,7 +38,7 @@ impl Backend {
             self.require_root().await?;
         }
         let is_current = self.catch_up_with_leader().await?;
-        let status = self.node_status().await?;
+        let status = self.overview().await?;
         let kind = match request.alarm() {
             AlarmType::None => None,
             AlarmType::Nospace => Some(AlarmKind::NoSpace),
@@ -49,7 +48,8 @@ impl Backend {
         let (write, alarm) = match (request.action(), named) {
             (AlarmAction::Get, _) => {
                 let is_wanted = |it: &Alarm| kind.is_none_or(|kind| it.kind == kind);
-                return Ok(reported(&status).into_iter().filter(is_wanted).map(member).collect());
+                let alarms = reported(self.api.settings.identity.node, &status);
+                return Ok(alarms.into_iter().filter(is_wanted).map(member).collect());
             }
             (AlarmAction::Activate, Some(it)) => (Write::Raise(it), it),
             (AlarmAction::Deactivate, Some(it)) if !is_current || status.alarms.contains(&it) => {

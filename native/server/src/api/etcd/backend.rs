@@ -14,7 +14,7 @@ use raft_kv_protocol::api::{Read, Txn, TxnResult};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{NodeId, Revision, Term};
 use raft_kv_protocol::request::{self, Consistency, Reply, Request};
-use raft_kv_replica::Availability;
+use raft_kv_replica::{Availability, Overview};
 use raft_kv_store::fair::Purpose;
 use std::pin::pin;
 use std::sync::Arc;
@@ -208,6 +208,15 @@ impl Backend {
         self.api.auth.require_root(&self.context.caller).await.map_err(errors::status)
     }
 
+    /// What the driver has last published about this node, for a caller who has logged in.
+    pub(super) async fn overview(&self) -> Result<Overview, Status> {
+        if self.api.auth.require_login(&self.context.caller).is_err() {
+            // The replica waits for the users of a node that is starting, and names the reason.
+            self.node_status().await?;
+        }
+        Ok(self.api.view.overview().await)
+    }
+
     /// This node's status, which needs no quorum.
     pub(super) async fn node_status(&self) -> Result<request::Status, Status> {
         self.call(Request::Status).await
@@ -282,7 +291,7 @@ impl Backend {
         let producing = Box::pin(produce(self.clone(), request.into_inner(), outbox));
         let backend = self.clone();
         tokio::spawn(async move {
-            let producing = turns::run(|| backend.context.account().clone(), None, producing);
+            let producing = turns::run(|| backend.context.account().clone(), producing);
             let result = tokio::select! {
                 result = producing => result.map_err(errors::from_transport),
                 status = backend.interrupted(requires_leader) => Err(status),

@@ -92,15 +92,10 @@ impl Backend {
         self.header(Revision(0))
     }
 
-    /// The committed configuration, since a later one may yet be dropped. Before the first commit,
-    /// it is the initial one.
+    /// The configuration that clients should see.
     async fn listed(&self) -> Result<Configuration, Status> {
-        let status = self.node_status().await?;
-        if status.configuration_index <= status.commit_index {
-            return Ok(status.configuration);
-        }
-        let committed = self.api.inbox.position().await.ok_or_else(errors::stopped)?.committed;
-        Ok(if committed.members.is_empty() { status.configuration } else { committed })
+        self.overview().await?;
+        Ok(self.api.view.membership().listed.clone())
     }
 
     /// Waits for the profiles of the running members, because a member of etcd has published its

@@ -80,8 +80,9 @@ async fn health(
 async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
     let has = |parameter| query.split('&').any(|it| it == parameter);
     let failed = |status: Status| format!("RANGE ERROR:{}", status.message());
-    let status = backend.node_status().await.map_err(failed)?;
-    let lacks_space = alarms::reported(&status).iter().any(|it| it.kind == AlarmKind::NoSpace);
+    let status = backend.overview().await.map_err(failed)?;
+    let alarms = alarms::reported(backend.api.settings.identity.node, &status);
+    let lacks_space = alarms.iter().any(|it| it.kind == AlarmKind::NoSpace);
     if lacks_space && !has("exclude=NOSPACE") {
         return Err("ALARM NOSPACE".to_owned());
     }
@@ -90,7 +91,7 @@ async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
     if backend.api.view.has_diverged() || (is_raised && !has("exclude=CORRUPT")) {
         return Err("ALARM CORRUPT".to_owned());
     }
-    let consistency = match status.leader {
+    let consistency = match backend.leader() {
         _ if has("serializable=true") => Consistency::Local,
         Some(_) => Consistency::Linearizable,
         None => return Err("RAFT NO LEADER".to_owned()),

@@ -4,7 +4,6 @@ use super::backend::{Answer, Backend};
 use super::{alarms, convert, errors};
 use crate::api::backup_stream::{BackupStream, STALL_TIMEOUT};
 use raft_kv_backup::Format;
-use raft_kv_consensus::Goal;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, maintenance_server::Maintenance};
 use raft_kv_protocol::api::{Read, StoreHash};
 use raft_kv_protocol::error::{ConfChangeError, Error};
@@ -23,12 +22,12 @@ impl Maintenance for Backend {
 
     async fn status(&self, _: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
         let applied = self.api.view.freshness().applied;
-        let status = self.node_status().await?;
+        let (status, leader) = (self.overview().await?, self.leader());
         let mut problems = Vec::new();
-        if status.leader.is_none() {
+        if leader.is_none() {
             problems.push(errors::no_leader().message().to_owned());
         }
-        let alarms = alarms::reported(&status).into_iter();
+        let alarms = alarms::reported(self.api.settings.identity.node, &status).into_iter();
         problems.extend(alarms.map(|it| format!("memberID:{} alarm:{}", it.node, it.kind)));
         let quota = status.store.quota_bytes.unwrap_or(self.api.settings.limit_bytes());
         Ok(Response::new(pb::StatusResponse {
@@ -36,15 +35,15 @@ impl Maintenance for Backend {
             version: self.api.settings.options.etcd_version.clone(),
             db_size: status.store.database_bytes().cast_signed(),
             db_size_in_use: status.store.database_bytes().cast_signed(),
-            leader: status.leader.map_or(0, |leader| leader.0),
+            leader: leader.map_or(0, |leader| leader.0),
             raft_index: status.commit_index.0,
             raft_term: applied.term.0.max(1),
-            raft_applied_index: status.applied_index.max(applied.index).0,
+            raft_applied_index: applied.index.0,
             errors: problems,
             storage_version: self.api.etcd_cluster_version(),
             db_size_quota: quota.try_into().unwrap_or(i64::MAX),
             downgrade_info: Some(pb::DowngradeInfo::default()),
-            is_learner: status.configuration.learners.get(&status.node) == Some(&Goal::Stay),
+            is_learner: self.api.view.membership().is_learner,
         }))
     }
 

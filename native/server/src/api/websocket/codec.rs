@@ -1,4 +1,4 @@
-//! Decodes, encodes and sends a client's messages without holding up the driver's thread.
+//! Decodes, encodes and sends a client's messages without holding up the other clients.
 
 use crate::budget::Account;
 use crate::budget::meter::SMALL_BYTES_MAX;

@@ -58,11 +58,9 @@ fn replicas(logs: &[NodeLog<'_>], index: Index) -> Vec<Fact> {
 
 /// Why a write may change nothing, as a trailing clause.
 fn caveat(log: &Log<'_>, index: Index) -> Option<String> {
-    let command = log.command(index)?;
+    let [command] = log.commands(index).try_into().ok()?;
     // Only the session distinguishes a retry from a new write with the same content (§8).
-    let is_original = |earlier: &u64| {
-        log.command(Index(*earlier)).is_some_and(|other| other.session == command.session)
-    };
+    let is_original = |earlier: &u64| log.has_session(Index(*earlier), command.session);
     let mut earlier = log.base().index.0 + 1..index.0;
     if let Some(original) = command.session.and_then(|_| earlier.find(is_original)) {
         return Some(format!(", a retry of entry {original}"));
@@ -103,7 +101,8 @@ fn commitment(
 /// violation, the nodes may differ from that model.
 fn effect(sim: &Sim, logs: &[NodeLog<'_>], index: Index) -> Option<Fact> {
     let is_applied_write = logs.iter().any(|(_, log)| {
-        matches!(log.cell(index), Cell::Entry { applied: true, .. }) && log.command(index).is_some()
+        matches!(log.cell(index), Cell::Entry { applied: true, .. })
+            && !log.commands(index).is_empty()
     });
     (is_applied_write && sim.violation().is_none()).then(|| {
         let took_effect = sim.effects().iter().any(|effect| effect.index == index);

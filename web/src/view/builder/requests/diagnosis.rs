@@ -238,9 +238,10 @@ impl Context<'_> {
         let (id, members) = (leader.id(), leader.configuration());
         let log = Log::of(self.run, id)?;
         let uncommitted = (leader.commit_index().0 + 1..=log.last_index().0).map(Index);
-        let index = uncommitted.rev().take(SEARCH_DEPTH).find(|index| {
-            log.command(*index).is_some_and(|command| command.session == self.pending.session)
-        })?;
+        let index = uncommitted
+            .rev()
+            .take(SEARCH_DEPTH)
+            .find(|index| log.has_session(*index, self.pending.session))?;
         let count = query::replica_count(self.run, leader, index);
         let stored = format!("Stored on {count} of {} nodes", members.all_voters().count());
         let (status, next) = match query::majority(members) {

@@ -6,12 +6,15 @@
 
 use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
+use raft_kv_net::clock::Clock;
 use raft_kv_protocol::api::{Item, KeyRange, Op, OpResult, Read, Txn, TxnResult, Write};
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::request::{Reply, Request};
 use raft_kv_protocol::telemetry::{Load, PrefixLoad};
 use raft_kv_protocol::time::Instant;
 use std::hash::BuildHasher as _;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A report covers the current interval and the one before.
@@ -27,9 +30,59 @@ const SAMPLE_SCALE: u64 = 8;
 /// 2⁶⁴ divided by the golden ratio. Its multiples follow no period that a workload could have.
 const SAMPLE_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
+/// Threads count in this many tables, so that they seldom wait for each other.
+const TABLES: usize = 8;
+
+/// The counts of all threads.
+#[derive(Debug)]
+pub(crate) struct PrefixTables {
+    clock: Clock,
+    tables: [Mutex<Prefixes>; TABLES],
+}
+
+impl PrefixTables {
+    pub(super) fn new() -> Self {
+        let clock = Clock::start();
+        Self { clock, tables: std::array::from_fn(|_| Prefixes::new(clock.now()).into()) }
+    }
+
+    /// The table of the calling thread.
+    pub(crate) fn local(&self) -> MutexGuard<'_, Prefixes> {
+        static THREADS: AtomicUsize = AtomicUsize::new(0);
+        thread_local! {
+            static NUMBER: usize = THREADS.fetch_add(1, Ordering::Relaxed) % TABLES;
+        }
+        self.tables[NUMBER.with(|number| *number)].lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn all(&self) -> impl Iterator<Item = MutexGuard<'_, Prefixes>> {
+        self.tables.iter().map(|table| table.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Starts a new interval if one is due. Call it several times per second.
+    pub(crate) fn advance(&self) {
+        let now = self.clock.now();
+        self.all().for_each(|mut table| table.advance(now));
+    }
+
+    /// The node's load, without its clients.
+    pub(crate) fn report(&self) -> Load {
+        let now = self.clock.now();
+        let merge = |mut all: Load, more: Load| {
+            all.prefixes.extend(more.prefixes);
+            all
+        };
+        let mut load = self.all().map(|it| it.report(now)).reduce(merge).expect("there are tables");
+        if load.prefixes.len() > 2 * ROWS_MAX {
+            PrefixLoad::fold(&mut load.prefixes, 2 * ROWS_MAX, &PrefixLoad::weight);
+        }
+        load
+    }
+}
+
 /// The counts of the current and the previous interval.
 #[derive(Debug)]
-pub(super) struct Prefixes {
+pub(crate) struct Prefixes {
     hasher: DefaultHashBuilder,
     current: HashTable<PrefixLoad>,
     current_since: Instant,
@@ -40,7 +93,7 @@ pub(super) struct Prefixes {
 }
 
 impl Prefixes {
-    pub(super) fn new(now: Instant) -> Self {
+    fn new(now: Instant) -> Self {
         Self {
             hasher: DefaultHashBuilder::default(),
             current: HashTable::new(),
@@ -51,8 +104,7 @@ impl Prefixes {
         }
     }
 
-    /// Starts a new interval if one is due. Call it several times per second.
-    pub(super) fn advance(&mut self, now: Instant) {
+    fn advance(&mut self, now: Instant) {
         if now - self.current_since >= INTERVAL {
             self.previous = self.current.drain().collect();
             self.sampler = None;
@@ -60,8 +112,7 @@ impl Prefixes {
         }
     }
 
-    /// The node's load, without its clients.
-    pub(super) fn report(&self, now: Instant) -> Load {
+    fn report(&self, now: Instant) -> Load {
         Load {
             clients: Vec::new(),
             prefixes: self.previous.iter().chain(&self.current).cloned().collect(),
@@ -119,7 +170,7 @@ impl Prefixes {
     }
 
     /// Counts the bytes that a client has read.
-    pub(super) fn on_reply(&mut self, reply: &Reply) {
+    pub(crate) fn on_reply(&mut self, reply: &Reply) {
         match reply {
             Reply::Range(range) => self.count_items(&range.items),
             Reply::History(history) => self.count_items(&history.items),
