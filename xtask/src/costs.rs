@@ -20,10 +20,12 @@ need not be idle.
   full-storage   the same on a node 16 times as large, with 200,000 idle keys
   core           the core's instructions for a put, a get and those updates
   node           a real node's instructions for a put and a get over gRPC
+  load           the driver's share of a busy leader's CPU, the flushes for
+                 renewals and the thread switches for watches, against ceilings
 
-Without a group, it measures all. The last two need a release build, Linux on
-x86-64, and valgrind, which it installs if it runs as root on Debian. They leave
-profiles for callgrind_annotate in target/costs.
+Without a group, it measures all. The last three need a release build and Linux.
+`core` and `node` also need x86-64, and valgrind, which it installs if it runs as
+root on Debian. They leave profiles for callgrind_annotate in target/costs.
 
   --record       writes the new counts to the file instead of failing
   --node FILE    measures this release build of raft-kv instead of building one
@@ -32,7 +34,7 @@ profiles for callgrind_annotate in target/costs.
   cargo xtask costs --record storage
 ";
 
-const GROUPS: [&str; 4] = ["storage", "full-storage", "core", "node"];
+const GROUPS: [&str; 5] = ["storage", "full-storage", "core", "node", "load"];
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
     let target = run::target_dir()?;
@@ -70,6 +72,8 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     }
     if groups.contains(&"node") {
         tools::valgrind()?;
+    }
+    if groups.contains(&"node") || groups.contains(&"load") {
         command.arg("--node").arg(node.map_or_else(|| dist::build_binary("raft-kv"), Ok)?);
     }
     run::run(command.arg("--profiles").arg(target.join("costs")).args(groups))

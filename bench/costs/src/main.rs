@@ -7,6 +7,7 @@
 mod callgrind;
 mod core_instructions;
 mod growth;
+mod load;
 mod node_instructions;
 mod record;
 mod storage;
@@ -55,6 +56,7 @@ enum Group {
     FullStorage,
     Core,
     Node,
+    Load,
 }
 
 impl Group {
@@ -80,14 +82,16 @@ impl Group {
                  requests, summed\nover three nodes. The others are the updates of [storage]."
             }
             Self::Node => "Instructions of a real node per request of a single client, on x86-64.",
+            Self::Load => "The leader of three real nodes. Puts and gets come from 256 clients.",
         }
     }
 
-    /// The least change that fails the check.
-    fn margin_percent(self) -> f64 {
+    /// The least change that fails the check, or `None` if the file has ceilings.
+    fn margin_percent(self) -> Option<f64> {
         match self {
-            Self::Storage | Self::FullStorage | Self::Core => 5.0,
-            Self::Node => 10.0,
+            Self::Storage | Self::FullStorage | Self::Core => Some(5.0),
+            Self::Node => Some(10.0),
+            Self::Load => None,
         }
     }
 
@@ -107,6 +111,7 @@ impl Group {
                 prepare_callgrind(arguments)?;
                 node_instructions::measure(&arguments.node, &arguments.profiles)
             }
+            Self::Load => load::measure(&arguments.node),
         }
     }
 }
@@ -138,9 +143,14 @@ fn run(arguments: &Arguments) -> Result<(), String> {
                 println!("{comparison}");
                 comparisons.push(comparison);
             }
-            counts = measured;
+            if margin.is_some() {
+                counts = measured;
+            }
         }
-        let description = format!("{}\nThe margin is {margin} %.", group.description());
+        let rule = margin.map_or("These are ceilings, which `--record` keeps.".to_owned(), |it| {
+            format!("The margin is {it} %.")
+        });
+        let description = format!("{}\n{rule}", group.description());
         new_file.push('\n');
         new_file.push_str(&record::format_section(&name, &description, &counts));
     }

@@ -102,11 +102,11 @@ pub(crate) struct Comparison {
     change_percent: Option<f64>,
 }
 
-/// Compares each count with the recorded one of the same name.
+/// Compares each count with the recorded one of the same name. Without a margin, that is a ceiling.
 pub(crate) fn compare(
     recorded: &[Count],
     measured: &[Count],
-    margin_percent: f64,
+    margin_percent: Option<f64>,
 ) -> Vec<Comparison> {
     let find = |counts: &[Count], name: &str| {
         counts.iter().find(|count| count.name == name).map(|count| count.value)
@@ -114,11 +114,12 @@ pub(crate) fn compare(
     let mut comparisons = Vec::new();
     for count in measured {
         let change_percent = find(recorded, &count.name).map(|old| percent(old, count.value));
-        let verdict = match change_percent {
-            None => Verdict::NotRecorded,
-            Some(change) if change >= margin_percent => Verdict::Risen,
-            Some(change) if change <= -margin_percent => Verdict::Fallen,
-            Some(_) => Verdict::Unchanged,
+        let verdict = match (change_percent, margin_percent) {
+            (None, _) => Verdict::NotRecorded,
+            (Some(change), None) if change > 0.0 => Verdict::Risen,
+            (Some(change), Some(margin)) if change >= margin => Verdict::Risen,
+            (Some(change), Some(margin)) if change <= -margin => Verdict::Fallen,
+            (Some(_), _) => Verdict::Unchanged,
         };
         comparisons.push(Comparison { verdict, count: count.clone(), change_percent });
     }
@@ -194,7 +195,7 @@ bytes read   0.000
     fn gate(group: &str, measured: &[(&str, f64)]) -> Result<(), String> {
         let measured =
             Vec::from_iter(measured.iter().map(|&(name, value)| Count::new(name, value)));
-        check(&compare(&parse(FILE, group)?, &measured, 5.0), "record")
+        check(&compare(&parse(FILE, group)?, &measured, Some(5.0)), "record")
     }
 
     #[test]
@@ -214,6 +215,15 @@ bytes read   0.000
     fn fall_by_the_margin_asks_for_a_new_record() {
         let error = gate("first", &[("put: instructions", 950.0)]).unwrap_err();
         assert!(error.contains("FALLEN") && error.contains("`record`"), "{error}");
+    }
+
+    #[test]
+    fn only_a_count_above_its_ceiling_fails() {
+        for (value, passes) in [(1.0, true), (1_000.0, true), (1_001.0, false)] {
+            let measured = [Count::new("put: instructions", value)];
+            let comparisons = compare(&parse(FILE, "first").unwrap(), &measured, None);
+            assert_eq!(check(&comparisons, "record").is_ok(), passes, "{value}");
+        }
     }
 
     #[test]
