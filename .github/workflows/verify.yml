@@ -41,6 +41,9 @@ jobs:
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The upgrade check builds release 0.4.
+          fetch-depth: 0
       # The checkout belongs to the runner's user, and git would refuse it for root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v5

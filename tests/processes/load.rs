@@ -71,6 +71,8 @@ struct Shared {
     start: Instant,
     stopped: AtomicBool,
     acknowledged: AtomicU64,
+    /// The requests that have failed in spite of the long timeout.
+    failures: AtomicU64,
     history: Mutex<Vec<Operation>>,
     /// Acknowledged writes to keys that are written only once.
     unique_writes: Mutex<BTreeMap<Bytes, Bytes>>,
@@ -82,6 +84,7 @@ impl Load {
             start: Instant::now(),
             stopped: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
+            failures: AtomicU64::new(0),
             history: Mutex::default(),
             unique_writes: Mutex::default(),
         });
@@ -101,6 +104,11 @@ impl Load {
     fn acknowledged(&self) -> u64 {
         assert!(!self.thread.is_finished(), "a client has panicked");
         self.shared.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// The number of requests that have failed although their client has the long timeout.
+    pub(crate) fn failures(&self) -> u64 {
+        self.shared.failures.load(Ordering::Relaxed)
     }
 
     /// Waits until `count` more requests have completed.
@@ -146,6 +154,7 @@ impl Load {
 struct LoadClient<'a> {
     id: u64,
     client: Client,
+    is_long: bool,
     shared: &'a Shared,
     rng_state: u64,
     writes: u64,
@@ -161,7 +170,7 @@ impl<'a> LoadClient<'a> {
         let nodes = addresses.len();
         addresses.rotate_left(id as usize % nodes);
         let client = Client::new(addresses, timeout);
-        Self { id, client, shared, rng_state: id, writes: 0, seen: BTreeMap::new() }
+        Self { id, client, is_long, shared, rng_state: id, writes: 0, seen: BTreeMap::new() }
     }
 
     async fn run(mut self) {
@@ -196,7 +205,7 @@ impl<'a> LoadClient<'a> {
         let key = Bytes::from(format!("kept-{}-{}", self.id, self.writes));
         let write = Write::set(key.clone(), value.clone(), Condition::Absent);
         let request = Request::Write { session: None, write, count_replicas: false };
-        if self.client.request(request).await.is_ok() {
+        if self.request(request).await.is_ok() {
             self.shared.acknowledged.fetch_add(1, Ordering::Relaxed);
             self.shared.unique_writes.lock().unwrap().insert(key, value);
         }
@@ -207,7 +216,7 @@ impl<'a> LoadClient<'a> {
     async fn perform(&mut self, key: Bytes, call: Call) -> Option<Outcome> {
         let request = request(&key, &call);
         let invoked = self.now();
-        let response = self.client.request(request).await;
+        let response = self.request(request).await;
         let known = outcome(response);
         let result = known.clone().unwrap_or_default();
         if result.is_some() {
@@ -224,6 +233,14 @@ impl<'a> LoadClient<'a> {
         let operation = Operation { client: self.id, key, call, invoked, returned, result };
         self.shared.history.lock().unwrap().push(operation.clone());
         operation.result
+    }
+
+    async fn request(&self, request: Request) -> Result<Reply, ClientError> {
+        let response = self.client.request(request).await;
+        self.shared
+            .failures
+            .fetch_add((self.is_long && response.is_err()).into(), Ordering::Relaxed);
+        response
     }
 
     fn new_value(&mut self) -> Bytes {

@@ -1,5 +1,5 @@
 //! Rolling upgrades. A hidden flag makes a process act as an older build, which supports only
-//! cluster version 1. One slow test instead upgrades this build to a real later one.
+//! cluster version 1. Two slow tests instead run real builds: release 0.4, and a later one.
 
 use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, wait_until};
@@ -19,6 +19,7 @@ struct Build {
 }
 
 const OLDER: Build = Build { version: 1, command: older_command };
+const RELEASED: Build = Build { version: 3, command: released_command };
 const CURRENT: Build = Build { version: CLUSTER_VERSION_MAX, command: Cluster::command };
 const NEXT: Build = Build { version: CLUSTER_VERSION_MAX + 1, command: next_command };
 
@@ -28,8 +29,17 @@ fn older_command(cluster: &Cluster, id: u64) -> Command {
     command
 }
 
+fn released_command(cluster: &Cluster, id: u64) -> Command {
+    command_of("RAFT_RELEASED_BUILD", cluster, id)
+}
+
 fn next_command(cluster: &Cluster, id: u64) -> Command {
-    let program = std::env::var_os("RAFT_NEXT_BUILD").expect("RAFT_NEXT_BUILD names a program");
+    command_of("RAFT_NEXT_BUILD", cluster, id)
+}
+
+/// The command for the program that the environment `variable` names.
+fn command_of(variable: &str, cluster: &Cluster, id: u64) -> Command {
+    let program = std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set"));
     let mut command = Command::new(program);
     command.args(cluster.command(id).get_args());
     command
@@ -92,6 +102,12 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
 
 #[test]
 #[ignore = "needs a second build; `cargo xtask verify upgrade` runs it"]
+fn release_0_4_can_be_upgraded_to_this_build() {
+    upgrade_under_load(RELEASED, CURRENT);
+}
+
+#[test]
+#[ignore = "needs a second build; `cargo xtask verify upgrade` runs it"]
 fn this_build_can_be_upgraded_to_one_with_the_next_cluster_version() {
     upgrade_under_load(CURRENT, NEXT);
 }
@@ -148,6 +164,7 @@ fn upgrade_under_load(old: Build, new: Build) {
     assert_downgrade_is_refused(&cluster, 2, old, new);
     load.wait_for_requests(100);
     start(&mut cluster, 2, new);
+    assert_eq!(load.failures(), 0, "a client that waits for a new leader has had an error");
     load.stop_and_check();
 }
 

@@ -70,7 +70,7 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   network         2 minutes of loss, delay, little bandwidth and resets
   overload        1 minute of hostile clients against nodes with little memory
   full-store      a full store on nodes with 1 GiB: backup, resync, restart
-  upgrade         a rolling upgrade to a build with one more cluster version
+  upgrade         rolling upgrades from release 0.4, and to a build with one more cluster version
   browser         the released page: at most 2.3 MB gzipped; all end-to-end tests
   site            the documentation site builds, and has no broken link
   tutorial        its commands, and its programs while leaders are killed
@@ -119,7 +119,7 @@ const VERIFY: &[Step] = &[
     Step { name: "network", run: || chaos::run(&["--network", "--minutes", "2", "--seed", "1"]) },
     Step { name: "overload", run: || chaos::run(&["--overload", "--minutes", "1", "--seed", "1"]) },
     Step { name: "full-store", run: full_store },
-    Step { name: "upgrade", run: crate::next_version::run },
+    Step { name: "upgrade", run: crate::upgrade::run },
     Step { name: "browser", run: released_page },
     Step { name: "site", run: || crate::site::run(&[]) },
     Step { name: "tutorial", run: crate::tutorial::run },

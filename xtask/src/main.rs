@@ -15,7 +15,6 @@ mod host_tests;
 mod injected;
 mod lints;
 mod mutants;
-mod next_version;
 mod project;
 mod recipes;
 mod release;
@@ -27,6 +26,7 @@ mod store_bugs;
 mod tools;
 mod traces;
 mod tutorial;
+mod upgrade;
 mod web;
 
 use std::env;
