@@ -3,6 +3,7 @@
 
 use crate::run::{self, Result, cargo};
 use crate::{dist, tools};
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -38,14 +39,14 @@ const GROUPS: [&str; 5] = ["storage", "full-storage", "core", "node", "load"];
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
     let target = run::target_dir()?;
-    let mut command = Command::new(target.join("debug/raft-costs"));
+    let mut options = Vec::<OsString>::new();
     let mut groups = Vec::new();
     let mut node = None;
     let mut rest = arguments;
     while !rest.is_empty() {
         rest = match rest {
             ["--record", rest @ ..] => {
-                command.arg("--record");
+                options.push("--record".into());
                 rest
             }
             ["--node", file, rest @ ..] => {
@@ -68,13 +69,27 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     if groups.contains(&"core") {
         tools::valgrind()?;
         run::run(&mut cargo(["build", "--release", "--package", "raft-kv-core-bench"]))?;
-        command.arg("--core").arg(target.join("release/raft-kv-core-bench"));
+        options.extend(["--core".into(), target.join("release/raft-kv-core-bench").into()]);
     }
     if groups.contains(&"node") {
         tools::valgrind()?;
     }
     if groups.contains(&"node") || groups.contains(&"load") {
-        command.arg("--node").arg(node.map_or_else(|| dist::build_binary("raft-kv"), Ok)?);
+        let node = node.map_or_else(|| dist::build_binary("raft-kv"), Ok)?;
+        options.extend(["--node".into(), node.into()]);
     }
-    run::run(command.arg("--profiles").arg(target.join("costs")).args(groups))
+    options.extend(["--profiles".into(), target.join("costs").into()]);
+    let measure = |profile: &str, groups: &[&str]| {
+        run::run(Command::new(target.join(profile).join("raft-costs")).args(&options).args(groups))
+    };
+    let (load, others): (Vec<&str>, Vec<&str>) = groups.iter().partition(|it| **it == "load");
+    if !others.is_empty() {
+        measure("debug", &others)?;
+    }
+    if !load.is_empty() {
+        // The clients of a debug build are too slow to keep a leader busy.
+        run::run(&mut cargo(["build", "--release", "--package", "raft-kv-costs"]))?;
+        measure("release", &load)?;
+    }
+    Ok(())
 }
