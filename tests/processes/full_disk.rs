@@ -202,8 +202,13 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     cluster.lines(1).wait_for("free space", has_space);
     events.lines.wait_for("free space", |line| line.ends_with("a working disk again"));
     assert_eq!(events.lines.all().iter().filter(|line| is_disk_full(line)).count(), 1);
-    let set = cluster.cli(["set", "name", "Alice"]);
-    assert_eq!(set.all(), (0, "OK (committed to 1/1 nodes)\n", ""));
+    // The log can have room before the next measurement of the volume, which puts need too.
+    wait_until("a put is accepted", || {
+        let set = cluster.cli(["set", "name", "Alice"]);
+        let is_accepted = set.all() == (0, "OK (committed to 1/1 nodes)\n", "");
+        assert!(is_accepted || set.stderr.starts_with("error: disk full: "), "{set:?}");
+        is_accepted
+    });
 }
 
 #[test]
