@@ -194,6 +194,28 @@ fn new_base_frees_a_large_file_that_a_restart_needs_only_for_its_last_change() {
     fixture.restart();
 }
 
+/// Seed 145001362: the same, while that later change is not compacted.
+#[test]
+fn new_base_frees_a_large_file_whose_last_change_is_still_history() {
+    let mut fixture = Fixture::cold(900);
+    (10..900).for_each(|number| fixture.delete(number));
+    let deleted = fixture.store.revision();
+    fixture.set(10, 10);
+    fixture.flush();
+    fixture.write(Write::Compact { revision: deleted });
+    let journal_bytes = |fixture: &Fixture| {
+        fixture.store.file_bytes() - fixture.store.values().files().file_bytes()
+    };
+    let before_bytes = journal_bytes(&fixture);
+    fixture.flush();
+    assert!(journal_bytes(&fixture) < before_bytes / 8);
+    let base = fixture.base();
+    fixture.flush();
+    assert_eq!(fixture.base(), base);
+    fixture.delete_unused_files();
+    fixture.restart();
+}
+
 /// etcd #13766: a crash between two writes made a node skip entries.
 #[test]
 fn crash_between_a_journal_file_and_its_manifest_neither_skips_nor_repeats_a_change() {

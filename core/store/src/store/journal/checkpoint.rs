@@ -74,27 +74,29 @@ impl Store {
     /// than half.
     fn obsolete_journal_bytes(&self) -> u64 {
         let replayed_bytes = self.journal.files.progress.replayed_bytes + self.unjournaled_bytes();
-        let needed_bytes = replayed_bytes.max(self.straddling_file_bytes());
+        let longest_bytes = self.spent_files().map(|changes| changes.file.entry.length).max();
+        let needed_bytes = replayed_bytes.max(longest_bytes.unwrap_or(0));
         let base_bytes = self.base_bytes();
         if needed_bytes / 2 > base_bytes { needed_bytes - base_bytes } else { 0 }
     }
 
-    /// The length of the file that has changes from before and after the base, once the undo
-    /// history no longer needs it.
+    /// The files that a restart reads, and whose compacted changes the undo history does not need.
     ///
-    /// A restart replays only its later changes, but those keep all of it on the disk. The earlier
-    /// ones may be a mass delete that is far larger than the store (seed 137602476).
-    fn straddling_file_bytes(&self) -> u64 {
-        let files = &self.journal.files;
-        let is_straddling = |changes: &&ChangeFile| {
-            changes.span.after < files.progress.base_revision
-                && changes.last() <= self.own_oldest_revision()
-        };
-        files
-            .replayed()
-            .first()
-            .filter(is_straddling)
-            .map_or(0, |changes| changes.file.entry.length)
+    /// A single later change keeps such a file on the disk. The earlier ones may be a mass delete
+    /// that is far larger than the store.
+    fn spent_files(&self) -> impl Iterator<Item = &ChangeFile> {
+        let (compacted, oldest) = (self.compact_revision(), self.own_oldest_revision());
+        self.journal.files.replayed().iter().take_while(move |changes| {
+            changes.span.after < compacted && changes.last().min(compacted) <= oldest
+        })
+    }
+
+    /// Whether one of those is worth replacing, but also has changes that are not compacted.
+    fn should_rewrite_history(&self) -> bool {
+        self.spent_files().any(|changes| {
+            changes.last() > self.compact_revision()
+                && changes.file.entry.length / 2 > self.base_bytes()
+        })
     }
 
     /// About how many bytes of the disk a checkpoint would free by rewriting files. Visits each
@@ -177,7 +179,7 @@ impl Store {
             files.changes.truncate(index);
         }
         // After a new base, only the undo history needs any compacted change.
-        if writes_base && (self.has_gap() || after <= oldest) {
+        if writes_base && (self.has_gap() || after <= oldest || self.should_rewrite_history()) {
             after = oldest;
             files.changes.clear();
         }
