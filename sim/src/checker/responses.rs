@@ -116,7 +116,7 @@ impl Responses {
         }
         if let Request::Write { write: Write::PurgeKeys(_), .. } = request
             && matches!(response, Err(Error::Invalid { .. }))
-            && model.state(pending.applied).cluster_version < ACCESS_VERSION
+            && model.state(earliest.prev()).cluster_version < ACCESS_VERSION
         {
             return Ok(());
         }

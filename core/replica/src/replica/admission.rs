@@ -29,7 +29,7 @@ pub(super) fn check(
     }
     validate(state, is_of_client, request, summary)?;
     authorize(state, caller, request)?;
-    versions.check(state, is_of_client, request)?;
+    versions.check(state, request)?;
     let is_blocked = tracker.is_apply_blocked(state);
     let redirect = || Err(Error::NotLeader { hint: state.raft.leader() });
     match request {

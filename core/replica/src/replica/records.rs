@@ -131,7 +131,8 @@ pub(super) struct ClientWrite {
 #[derive(Clone, Debug)]
 pub(super) enum ClientRead {
     Read(Caller, Read),
-    /// The verdict on a write that this node's state, which may be stale, did not permit.
+    /// The verdict on a write that this node's state, which may be stale, did not permit. The
+    /// obstacle is the caller's permissions or the cluster version.
     Permission(Box<ClientWrite>),
 }
 

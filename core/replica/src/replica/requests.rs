@@ -7,6 +7,7 @@ use crate::replica::calls::Attempt;
 use crate::replica::checked::Checked;
 use crate::replica::forwards::Forward;
 use crate::replica::records::{ClientRead, ClientWrite, Origin, Record, Slot, Stage};
+use crate::replica::version::check_write;
 use crate::replica::writes::{Load, Waiting};
 use crate::replica::{Availability, PeerBody, Replica, excerpt};
 use raft_kv_protocol::api::{Caller, Command, Read, Txn, WatchRequest, Write};
@@ -124,10 +125,12 @@ impl Replica {
     #[inline]
     fn route_write(&mut self, origin: Origin, write: ClientWrite) {
         let command = &write.command;
-        // The store would refuse this write only after it had taken space in the log. This node may
-        // not know a new permission yet, so it checks as for a read.
+        // The store would refuse this write only after it had taken space in the log, or some member
+        // could not apply it. This node may not know a new permission or cluster version yet, so it
+        // checks as for a read.
         if origin.is_client()
-            && self.state.store.authorize_write(&command.caller, &command.write).is_err()
+            && (self.state.store.authorize_write(&command.caller, &command.write).is_err()
+                || check_write(command.write.version(), self.state.cluster_version()).is_err())
         {
             let read = ClientRead::Permission(Box::new(write));
             return self.route_read(origin, read, Consistency::Linearizable);

@@ -7,6 +7,7 @@ use crate::replica::log_reads::{self, PageReader};
 use crate::replica::queries::Source;
 use crate::replica::records::{ClientRead, ClientWrite, Origin, Record, RequestId, Stage};
 use crate::replica::storage::CloneHolder;
+use crate::replica::version::check_write;
 use crate::replica::writes::Waiting;
 use crate::replica::{PeerBody, ReadView, Replica};
 use raft_kv_consensus::{Entry, Hint};
@@ -82,6 +83,9 @@ impl Replica {
     /// that was acknowledged by then, so a refusal is linearizable without a log entry.
     fn recheck_write(&mut self, origin: Origin, write: Box<ClientWrite>) {
         let command = &write.command;
+        if let Err(error) = check_write(command.write.version(), self.state.cluster_version()) {
+            return self.respond(origin, Err(error));
+        }
         let Err(reason) = self.state.store.authorize_write(&command.caller, &command.write) else {
             if self.is_full_of_writes() {
                 return self.respond(origin, Err(OVERLOADED));

@@ -98,21 +98,9 @@ impl Versions {
         state.cluster_version().max(if state.applied < id { proposed } else { 0 })
     }
 
-    /// Rejects a write that some member may be unable to apply, and the admission of a node that is
-    /// known to be too old.
-    pub(super) fn check(
-        &self,
-        state: &State,
-        is_of_client: bool,
-        request: &Request,
-    ) -> Result<(), Error> {
+    /// Rejects the admission of a node that is known to be too old.
+    pub(super) fn check(&self, state: &State, request: &Request) -> Result<(), Error> {
         match request {
-            // The forwarding node has checked it, and may have applied more than this one.
-            Request::Write { .. } if !is_of_client => Ok(()),
-            Request::Write { write, .. } => check_write(write.version(), state.cluster_version())
-                .map_err(
-                    |error| if state.has_complete_state() { error } else { Error::Incomplete },
-                ),
             Request::Change {
                 change: Change::Add { member, .. } | Change::Replace { by: member, .. },
                 ..
@@ -134,7 +122,7 @@ impl Versions {
 }
 
 /// Checks a write of version `needed` in a cluster at `current`. Every build has version 1.
-fn check_write(needed: u32, current: u32) -> Result<(), Error> {
+pub(super) fn check_write(needed: u32, current: u32) -> Result<(), Error> {
     if needed <= current.max(1) {
         return Ok(());
     }

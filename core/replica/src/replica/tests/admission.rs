@@ -1,8 +1,10 @@
 //! A request that cannot write stays out of the log.
 
+use super::cluster::{Cluster, SECOND};
 use super::*;
 use raft_kv_protocol::api::{
-    Access, KeyRange, Op, Permission, Put, ROOT, Range, Secret, Session, Txn, TxnResult,
+    ACCESS_VERSION, Access, KeyRange, Op, Permission, Put, ROOT, Range, Secret, Session, Txn,
+    TxnResult,
 };
 use raft_kv_protocol::error::{AuthError, Error};
 use raft_kv_protocol::id::{ClientId, Revision, Sequence};
@@ -106,4 +108,29 @@ fn retry_after_the_loss_of_the_permission_is_answered_by_its_session() {
         let expected = if previous { Err(Error::OutcomeUnknown) } else { Ok(first) };
         assert_eq!(call_as(&mut replica, "ann", request), (expected, 0));
     }
+}
+
+/// Seed 145100141: a node that had missed the upgrade told its client to finalize that.
+#[test]
+fn write_is_refused_for_the_cluster_version_only_if_that_is_current() {
+    let mut cluster = Cluster::new(3);
+    let purge = || Write::PurgeKeys(KeyRange::Key("a".into()));
+    let support = |cluster: &mut Cluster, version| {
+        for (node, id) in (0..3).flat_map(|node| (1..=3).map(move |id| (node, NodeId(id)))) {
+            cluster.inputs.push((node, Input::SupportedVersion(id, version)));
+        }
+        cluster.run(SECOND);
+    };
+    support(&mut cluster, ACCESS_VERSION - 1);
+    assert!(matches!(cluster.call(2, purge()), Err(Error::Invalid { .. })));
+
+    support(&mut cluster, ACCESS_VERSION);
+    cluster.down = Some(2);
+    cluster.call(0, Request::Finalize { version: ACCESS_VERSION }).unwrap();
+    cluster.inputs.clear();
+    cluster.down = None;
+    assert!(cluster.nodes[2].0.cluster_version() < ACCESS_VERSION);
+    let ticket = cluster.submit(2, purge());
+    cluster.run(SECOND);
+    assert!(matches!(cluster.reply(ticket), Some(Ok(_))), "{:?}", cluster.reply(ticket));
 }
