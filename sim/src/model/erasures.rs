@@ -1,7 +1,7 @@
 //! What the purges of keys leave of the model's history.
 
 use crate::model::{Model, State, contains};
-use raft_kv_protocol::api::{Item, Op, OpResult, Range, Read, Txn, TxnResult};
+use raft_kv_protocol::api::{Item, Op, OpResult, Range, Read, SortBy, Txn, TxnResult};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Revision;
 use raft_kv_protocol::request::Reply;
@@ -54,6 +54,19 @@ impl Model {
             let past = revision.filter(|it| (state.compacted..=state.revision).contains(it));
             let mut items = past.into_iter().flat_map(|it| self.keys(it).values());
             items.any(|it| contains(keys, &it.key) && self.erased_at(state, it) == Some(at))
+        })
+    }
+
+    /// Whether `txn` sorts a past revision by values of which a purge so far has erased one. Its
+    /// result may lack that value, and yet depends on it (seed 145100431).
+    pub(super) fn sorts_erased(&self, txn: &Txn) -> bool {
+        let state = self.state(self.last());
+        let mut ranges = ranges_of(txn).into_iter();
+        ranges.any(|range| {
+            let is_sorted = range.sort_by == SortBy::Value && !range.count_only;
+            let past = range.revision.filter(|it| is_sorted && *it <= state.revision);
+            let mut items = past.into_iter().flat_map(|it| self.keys(it).values());
+            items.any(|it| contains(&range.keys, &it.key) && self.erased_at(state, it).is_some())
         })
     }
 

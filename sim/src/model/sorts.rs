@@ -30,7 +30,8 @@ impl Model {
         peak_bytes > self.limits.reply_bytes_max
     }
 
-    /// Whether `response` rightly omits the result of `write` for the memory of a sort.
+    /// Whether `response` rightly omits the result of `write`, because a sort takes too much memory
+    /// or lacks a value.
     pub(crate) fn allows_omitted_sort(
         &self,
         write: &Write,
@@ -40,7 +41,8 @@ impl Model {
         let (Write::Txn(txn), Ok(Reply::Txn(result))) = (write, expected) else { return false };
         let TxnResult { revision, succeeded, .. } = *result;
         *response == Err(Error::ResultOmitted { revision, succeeded })
-            && self.peak_bytes(txn, result, true) > self.limits.reply_bytes_max
+            && (self.peak_bytes(txn, result, true) > self.limits.reply_bytes_max
+                || self.sorts_erased(txn))
     }
 
     /// The most memory that one sort of `txn` and the results before it may take.
