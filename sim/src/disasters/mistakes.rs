@@ -148,7 +148,10 @@ impl Run<'_> {
             (vec![victim], Intent::Replacement, false),
         ]);
         let plan = self.plan(backup, &machines, intent);
-        if may_be_cut && self.random.chance(500_000) {
+        if !may_be_cut {
+            // An earlier disaster may have left a firewall in place (seed 145102813).
+            self.site.firewall = Firewall::None;
+        } else if self.random.chance(500_000) {
             self.site.firewall = Firewall::Closed;
         }
         for index in machines.iter().filter(|index| [victim, DRILL].contains(index)) {
