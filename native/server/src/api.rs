@@ -96,7 +96,7 @@ pub struct Api {
     /// See [`Capacity::threads`].
     threads: usize,
     /// The [places](websocket::placement) of WebSocket clients on the driver's thread.
-    seats: Semaphore,
+    driver_permits: Semaphore,
 }
 
 impl Api {
@@ -136,7 +136,7 @@ impl Api {
             page,
             limits,
             observers: Observers::default(),
-            seats: Semaphore::new(websocket::placement::SEATS_MAX),
+            driver_permits: Semaphore::new(websocket::placement::DRIVER_CONNECTIONS_MAX),
             restore_orders: restore::Orders::default(),
             backups: Backups::default(),
         }

@@ -26,7 +26,7 @@ use crate::transport::handshake::receive_hello;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
-use placement::{Placement, Seat};
+use placement::{Affinity, Placement};
 use raft_kv_client::ClientError;
 use raft_kv_consensus::Change;
 use raft_kv_net::websocket::{
@@ -103,9 +103,9 @@ pub(crate) async fn serve_client(
     let (error, encoding) = match handshake(api, &mut socket).await {
         Ok((welcome, encoding)) => {
             let _waiting = api.inbox.start_waiting();
-            let seat = Seat::new(placement, &api.seats);
+            let affinity = Affinity::new(placement, &api.driver_permits);
             let mut connection =
-                Connection::new(api, permit, remote, account, seat, welcome, encoding);
+                Connection::new(api, permit, remote, account, affinity, welcome, encoding);
             connection.renew_read_limit(&mut socket);
             loop {
                 match connection.run(&mut socket).await {
@@ -145,7 +145,7 @@ struct Connection<'a> {
     caller: Caller,
     current_account: &'a CurrentAccount,
     account: Account,
-    seat: Seat<'a>,
+    affinity: Affinity<'a>,
     login: Login,
     welcome: Welcome,
     /// Whether the client has come through a relay, and is limited to the frames for that.
@@ -202,7 +202,7 @@ impl<'a> Connection<'a> {
         permit: &'a ConnectionPermit,
         remote: &'a Remote,
         current_account: &'a CurrentAccount,
-        seat: Seat<'a>,
+        affinity: Affinity<'a>,
         welcome: Welcome,
         encoding: Encoding,
     ) -> Self {
@@ -216,7 +216,7 @@ impl<'a> Connection<'a> {
             caller: remote.caller(),
             current_account,
             account: current_account.get(),
-            seat,
+            affinity,
             login: Login::Missing,
             welcome,
             is_relayed: false,
@@ -300,8 +300,8 @@ impl<'a> Connection<'a> {
                         return Err(ConnectionError::Closed("keepalive timed out".to_owned()));
                     }
                     self.unanswered_pings += u32::from(is_quiet);
-                    // A client that has become idle must not keep its seat.
-                    self.seat.record(false);
+                    // A client that has become idle must not stay on the driver's thread.
+                    self.affinity.record(false);
                     self.renew_read_limit(socket);
                     let ping = Message::Ping(Vec::new().into());
                     with_send_timeout(self.send_timeout(), socket.send(ping)).await
@@ -350,13 +350,13 @@ impl<'a> Connection<'a> {
     fn submit(&mut self, requests: &mut inbox::Batch) {
         if !requests.is_empty() {
             let is_lone = self.api.inbox.submit_batch(requests);
-            self.seat.record(is_lone && self.watch.is_none());
+            self.affinity.record(is_lone && self.watch.is_none());
         }
     }
 
     /// Moves this task to the thread that suits its client.
     async fn settle(&mut self, socket: &mut Socket) {
-        if self.seat.settle().await {
+        if self.affinity.settle().await {
             socket.get_mut().connection_mut().follow_task();
         }
     }
@@ -375,7 +375,7 @@ impl<'a> Connection<'a> {
         if !matches!(frame, Frame::Request { .. }) {
             self.submit(requests);
             // Streams and transfers do not belong on the driver's thread.
-            self.seat.record(false);
+            self.affinity.record(false);
             self.settle(socket).await;
         }
         let frame = match frame {

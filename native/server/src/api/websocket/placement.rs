@@ -17,7 +17,7 @@ use tokio::task::yield_now;
 const LONE_REQUESTS_MIN: u32 = 8;
 
 /// How many clients may be on the driver's thread. They could all become busy at once.
-pub(crate) const SEATS_MAX: usize = 4;
+pub(crate) const DRIVER_CONNECTIONS_MAX: usize = 4;
 
 /// Where the task of one client should run.
 #[derive(Debug, Default)]
@@ -51,16 +51,16 @@ impl Placement {
 
 /// Follows how a client uses the node, from within its task.
 #[derive(Debug)]
-pub(super) struct Seat<'a> {
+pub(super) struct Affinity<'a> {
     placement: &'a Placement,
-    seats: &'a Semaphore,
+    driver_permits: &'a Semaphore,
     lone_requests: u32,
     permit: Option<SemaphorePermit<'a>>,
 }
 
-impl<'a> Seat<'a> {
-    pub(super) fn new(placement: &'a Placement, seats: &'a Semaphore) -> Self {
-        Self { placement, seats, lone_requests: 0, permit: None }
+impl<'a> Affinity<'a> {
+    pub(super) fn new(placement: &'a Placement, driver_permits: &'a Semaphore) -> Self {
+        Self { placement, driver_permits, lone_requests: 0, permit: None }
     }
 
     /// Records whether what the client has just done is a single request to an idle node.
@@ -74,7 +74,7 @@ impl<'a> Seat<'a> {
         if self.lone_requests < LONE_REQUESTS_MIN {
             self.permit = None;
         } else if !was_at_driver {
-            self.permit = self.seats.try_acquire().ok();
+            self.permit = self.driver_permits.try_acquire().ok();
         }
         let has_moved = self.permit.is_some() != was_at_driver;
         if has_moved {
@@ -99,11 +99,11 @@ mod tests {
         let (sender, places) = oneshot::channel();
         let shared = placement.clone();
         let task = async move {
-            let seats = Semaphore::new(1);
-            let (mut seat, mut places) = (Seat::new(&shared, &seats), Vec::new());
+            let driver_permits = Semaphore::new(1);
+            let (mut affinity, mut places) = (Affinity::new(&shared, &driver_permits), Vec::new());
             for (count, is_lone) in [(LONE_REQUESTS_MIN - 1, true), (1, true), (1, false)] {
-                (0..count).for_each(|_| seat.record(is_lone));
-                places.push((seat.settle().await, thread::current().id() == driver));
+                (0..count).for_each(|_| affinity.record(is_lone));
+                places.push((affinity.settle().await, thread::current().id() == driver));
             }
             sender.send(places).unwrap();
         };
