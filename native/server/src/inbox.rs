@@ -136,7 +136,7 @@ impl Inputs {
         batch.extend(std::iter::from_fn(|| self.clients.try_recv().ok()).take(CLIENT_INPUTS_MAX));
     }
 
-    /// When the next batch of requests is due, or `None` if there are no requests.
+    /// When the next batch of requests is due, or `None` if none is expected.
     pub(crate) fn requests_due_at(&self) -> Option<Instant> {
         lock(&self.common.intake).deadline()
     }

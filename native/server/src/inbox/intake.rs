@@ -1,6 +1,6 @@
 //! Gathers the requests of all connections into batches for the driver.
 //!
-//! The driver is woken once for each batch, and not for each request. A batch waits for up to 1 ms
+//! The driver is woken once for each batch, and not for each request. A batch waits for 1 or 2 ms
 //! if more requests are on their way. Otherwise closed-loop clients would split into alternating
 //! groups: one sends its next requests while the other's are in flight, and each pays for its own
 //! round of messages and its own fsync. A backlog is released in fair order.
@@ -13,8 +13,13 @@ use raft_kv_store::fair::FairQueue;
 use std::mem::take;
 use std::time::{Duration, Instant};
 
-/// The longest that a request is delayed. Timers have no finer resolution.
-const BATCH_DELAY_MAX: Duration = Duration::from_millis(1);
+/// How long a batch waits for more requests, and for how long after a response its client's next
+/// request is expected. Timers have no finer resolution.
+const BATCH_DELAY: Duration = Duration::from_millis(1);
+
+/// If this many requests are expected, the driver sets its timer for their batch in advance. The
+/// first of them would otherwise wake it for nothing else.
+const EXPECTED_IN_ADVANCE_MIN: usize = 32;
 
 /// The target batch size. Larger batches gain nothing: while the followers and the disks work on
 /// this many requests, the leader can prepare the next batch.
@@ -121,6 +126,8 @@ pub(super) struct Intake {
     arrived: Batch,
     /// When the first of them has arrived.
     queued_at: Option<Instant>,
+    /// When the wait for more requests ends.
+    closes_at: Option<Instant>,
     /// The number of awaited requests that the driver has taken, and that have no response yet.
     in_flight: usize,
     /// The number of follow-up requests expected: responses not yet followed by a new request.
@@ -137,7 +144,8 @@ impl Intake {
     /// Queues the requests of `batch`, and leaves that empty.
     pub(super) fn add(&mut self, now: Instant, batch: &mut Batch) {
         self.queued_at.get_or_insert(now);
-        self.expected = if self.last_response_at.is_some_and(|at| now <= at + BATCH_DELAY_MAX) {
+        self.closes_at.get_or_insert(now + BATCH_DELAY);
+        self.expected = if self.last_response_at.is_some_and(|at| now <= at + BATCH_DELAY) {
             self.expected.saturating_sub(batch.awaited)
         } else {
             // The last responses are too old to expect follow-up requests.
@@ -146,10 +154,9 @@ impl Intake {
         self.arrived.append(batch);
     }
 
-    /// When [`Self::take`] will next release requests, or `None` if none are queued.
+    /// When [`Self::take`] will next release requests, or `None` if it awaits none.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let delay = if self.is_worth_waiting() { BATCH_DELAY_MAX } else { Duration::ZERO };
-        self.queued_at.map(|at| at + delay)
+        self.queued_at.filter(|_| !self.is_worth_waiting()).or(self.closes_at)
     }
 
     /// Whether more requests are expected that would fit into this batch.
@@ -167,7 +174,7 @@ impl Intake {
             // again.
             (self.in_flight, self.expected) = (0, 0);
         }
-        self.queued_at = None;
+        (self.queued_at, self.closes_at) = (None, None);
         self.in_flight += self.arrived.awaited;
         Some(take(&mut self.arrived))
     }
@@ -182,6 +189,10 @@ impl Intake {
         self.in_flight = self.in_flight.saturating_sub(count);
         self.expected += count;
         self.last_response_at = Some(now);
+        if count >= EXPECTED_IN_ADVANCE_MIN {
+            // The first request may take one delay to arrive, and then waits for another.
+            self.closes_at.get_or_insert(now + 2 * BATCH_DELAY);
+        }
     }
 }
 
@@ -293,12 +304,29 @@ mod tests {
         let (mut intake, now) = with_in_flight(1);
         assert_eq!(intake.deadline(), None);
         intake.add(now, &mut writes(1));
-        let later = now + BATCH_DELAY_MAX;
+        let later = now + BATCH_DELAY;
         assert_eq!((released(&mut intake, now), intake.deadline()), (0, Some(later)));
         assert_eq!(released(&mut intake, later), 1);
         intake.on_responses(later, 1);
         intake.add(later, &mut writes(1));
         assert_eq!(released(&mut intake, later), 1, "the first request is no longer waited for");
+    }
+
+    #[test]
+    fn first_of_many_expected_requests_does_not_move_the_deadline() {
+        let (mut intake, now) = with_in_flight(64);
+        intake.on_responses(now, 64);
+        assert_eq!(intake.deadline(), Some(now + 2 * BATCH_DELAY));
+        intake.add(now, &mut writes(1));
+        assert_eq!(intake.deadline(), Some(now + 2 * BATCH_DELAY));
+        intake.add(now, &mut writes(63));
+        assert_eq!(released(&mut intake, now), 64);
+
+        intake.on_responses(now, 64);
+        let later = now + 2 * BATCH_DELAY;
+        assert_eq!((released(&mut intake, later), intake.deadline()), (0, None));
+        intake.add(later, &mut writes(1));
+        assert_eq!(released(&mut intake, later), 1, "the other clients have stopped");
     }
 
     #[test]
