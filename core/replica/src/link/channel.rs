@@ -162,6 +162,7 @@ impl Channel {
         }
         let (position, piece_bytes) = (self.window.position(), self.window.piece_bytes());
         let (mut parts, mut bytes) = (std::mem::take(&mut self.owed_parts), HEADER_BYTES);
+        let first_message = parts.len();
         if self.window.has_room() {
             bytes += self.senders[CLIENTS].fill(now, &mut parts, position, piece_bytes, true);
             // No write may overtake the withdrawal of an earlier one.
@@ -174,6 +175,8 @@ impl Channel {
             }
         }
         bytes += self.senders[URGENT].fill(now, &mut parts, position, piece_bytes, false);
+        // A follower would drop a new leader's first entries if they came before its testimony.
+        parts[first_message..].sort_by_key(|part| !is_leaders_testimony(part));
         let is_padding = self.owes_padding();
         let wants_acknowledgement =
             self.window.on_sent(now, bytes, self.owes_ping, self.has_data());
@@ -337,4 +340,8 @@ impl Channel {
             self.owed_parts.push(Part::TrialWon);
         }
     }
+}
+
+fn is_leaders_testimony(part: &Part) -> bool {
+    matches!(part, Part::Message(PeerBody::Testimony(testimony)) if testimony.current.is_some())
 }

@@ -1,7 +1,7 @@
 use super::channel::Channel;
 use super::*;
 use crate::link::{Lane, Packet, Part, Prefix};
-use crate::replica::{StateCheckId, StateCheckMessage, Testimony};
+use crate::replica::{Leadership, StateCheckId, StateCheckMessage, Testimony};
 use raft_kv_consensus::{Body, Durable, Entry, Member, Message, Payload, VoteRejection};
 use raft_kv_protocol::api::{Caller, Condition, Write};
 use raft_kv_protocol::id::{EntryId, Incarnation, Index, Round, StartId, StreamId, Ticket};
@@ -286,20 +286,11 @@ fn message_is_dropped_if_the_build_of_its_recipient_cannot_decode_it() {
         let (election_term, incarnation) = (Term(2), Incarnation(2));
         message(Body::RequestVoteReply { election_term, pre_vote: true, incarnation, rejection })
     };
-    let testimony = Testimony {
-        cluster: Incarnation(1),
-        term: Term(1),
-        commit: EntryId::new(1, 1),
-        leaderships: Vec::new(),
-        current: None,
-        has_quorum: false,
-        is_question: false,
-    };
     let old = [vote(None), PeerBody::StateCheck(StateCheckMessage::Hash { check, hash: 1 })];
     let new = [
         vote(Some(VoteRejection::Unconfirmed)),
         PeerBody::StateCheck(StateCheckMessage::HashOfCopy { check, hash: 1 }),
-        PeerBody::Testimony(testimony.into()),
+        testimony(None),
     ];
     let all = [&old[..], &new].concat();
     let (from, incarnation, to) = (NodeId(1), Incarnation(1), NodeId(2));
@@ -320,6 +311,28 @@ fn message_is_dropped_if_the_build_of_its_recipient_cannot_decode_it() {
         }
         assert_eq!(sent, expected);
     }
+}
+
+fn testimony(current: Option<Leadership>) -> PeerBody {
+    PeerBody::Testimony(Box::new(Testimony {
+        cluster: Incarnation(1),
+        term: Term(1),
+        commit: EntryId::new(1, 1),
+        leaderships: Vec::new(),
+        current,
+        has_quorum: false,
+        is_question: false,
+    }))
+}
+
+/// In the other order, each failover would take a heartbeat interval longer.
+#[test]
+fn testimony_of_a_new_leader_arrives_before_its_first_entry() {
+    let current = Leadership { term: Term(1), first: Index(2), previous_term: Term(1), nonce: 1 };
+    let messages = [testimony(Some(current)), append(10)];
+    let mut channel = Channel::new(settings(), at(0));
+    messages.iter().for_each(|body| channel.push(at(0), body.clone()));
+    assert_eq!(channel.next_packet(at(0)).unwrap().parts, messages.map(Part::Message));
 }
 
 fn message(body: Body) -> PeerBody {
