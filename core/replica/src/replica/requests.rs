@@ -71,7 +71,9 @@ impl Replica {
         }
         match request {
             Request::Write { session, write, count_replicas } => {
-                let caller = caller.at_version(state.cluster_version());
+                // A node that forwards a write may have applied a later version than this one.
+                let caller =
+                    if is_of_client { caller.at_version(state.cluster_version()) } else { caller };
                 let (command, term) = (Command::of(caller, session, write), state.raft.term());
                 self.route_write(origin, ClientWrite { command, summary, count_replicas, term });
             }

@@ -110,17 +110,41 @@ fn retry_after_the_loss_of_the_permission_is_answered_by_its_session() {
     }
 }
 
+/// Tells all nodes that each of them supports this cluster `version`.
+fn support(cluster: &mut Cluster, version: u32) {
+    for (node, id) in (0..3).flat_map(|node| (1..=3).map(move |id| (node, NodeId(id)))) {
+        cluster.inputs.push((node, Input::SupportedVersion(id, version)));
+    }
+    cluster.run(SECOND);
+}
+
+/// Seed 145110096: a leader that had yet to apply the upgrade dropped the time of a certificate.
+#[test]
+fn leader_logs_a_forwarded_caller_as_it_is() {
+    let mut cluster = Cluster::new(3);
+    support(&mut cluster, ACCESS_VERSION - 1);
+    let caller = Caller::Certificate { name: "ann".into(), issued_at: UnixTime(1) };
+    let body = PeerBody::Forward {
+        ticket: Ticket(1),
+        term: cluster.nodes[0].0.raft().term(),
+        caller: caller.clone(),
+        request: Box::new(Write::set("c".into(), "v".into(), Condition::Any).into()),
+        flow: Flow::default(),
+    };
+    let envelope = Envelope { from: NodeId(2), incarnation: Incarnation(2), to: NodeId(1), body };
+    let leader = &mut cluster.nodes[0].0;
+    leader.step(cluster.now, Input::Peer(envelope));
+    let _ = leader.effects();
+    let log = leader.raft().log();
+    let Payload::Command(bytes) = &log.entry(log.last_index()).unwrap().payload else { panic!() };
+    assert_eq!(Command::decode(bytes).unwrap().caller, caller);
+}
+
 /// Seed 145100141: a node that had missed the upgrade told its client to finalize that.
 #[test]
 fn write_is_refused_for_the_cluster_version_only_if_that_is_current() {
     let mut cluster = Cluster::new(3);
     let purge = || Write::PurgeKeys(KeyRange::Key("a".into()));
-    let support = |cluster: &mut Cluster, version| {
-        for (node, id) in (0..3).flat_map(|node| (1..=3).map(move |id| (node, NodeId(id)))) {
-            cluster.inputs.push((node, Input::SupportedVersion(id, version)));
-        }
-        cluster.run(SECOND);
-    };
     support(&mut cluster, ACCESS_VERSION - 1);
     assert!(matches!(cluster.call(2, purge()), Err(Error::Invalid { .. })));
 
