@@ -7,7 +7,10 @@
 //! entries. TigerBeetle's `recovering_head` is a similar state.
 //!
 //! An election therefore needs either a quorum of confirmed voters, or the votes of all voters. In
-//! the second case no log is more up-to-date than the winner's, whoever has forgotten what.
+//! the second case no log is more up-to-date than the winner's, whatever each has forgotten.
+//!
+//! A sole voter needs the votes of its learners instead. They may have become voters in the part
+//! of the log that it has forgotten, and have committed entries without it.
 //!
 //! A node is confirmed when it wins an election, when it has caught up with a leader, or by
 //! [`Hint::Confirm`](crate::Hint::Confirm).
@@ -29,9 +32,20 @@ impl Raft {
     pub(super) fn is_elected(&self, candidate: &Candidate) -> bool {
         let has_granted = |voter: NodeId| candidate.votes.get(&voter) == Some(&true);
         let counts = |voter: NodeId| has_granted(voter) && !candidate.unconfirmed.contains(&voter);
-        let configuration = self.configuration();
         has_granted(self.id())
-            && (configuration.has_quorum(counts) || configuration.all_voters().all(has_granted))
+            && (self.configuration().has_quorum(counts)
+                || self.electorate().into_iter().all(has_granted))
+    }
+
+    /// The members whose votes this node asks for.
+    pub(super) fn electorate(&self) -> Vec<NodeId> {
+        let configuration = self.configuration();
+        let is_alone = configuration.all_voters().all(|voter| voter == self.id());
+        if is_alone && self.unconfirmed.is_some() {
+            configuration.members.keys().copied().collect()
+        } else {
+            configuration.all_voters().collect()
+        }
     }
 
     /// Confirms this node if it leads, or durably has all that its leader may rely on.

@@ -151,8 +151,7 @@ impl Raft {
             election_deadline: self.random_election_deadline(),
         });
         let last = self.log.last();
-        let others: Vec<NodeId> = self.configuration().all_voters().filter(|v| *v != id).collect();
-        for voter in others {
+        for voter in self.electorate().into_iter().filter(|voter| *voter != id) {
             self.send(voter, Body::RequestVote { election_term, pre_vote, transfer, last });
         }
         // A single voter is its own quorum.

@@ -190,12 +190,14 @@ impl FaultAtlas<'_> {
                 (false, _) if checker.holds(candidate.id, committed) => return true,
                 (false, _) => checker.possible_campaign_states(candidate.id),
                 (true, Loss::Detected) => return true,
-                // It wins with the votes of all voters that its old log names. In seed 145000210,
-                // that was only itself.
+                // It wins if no member that it asks has kept up. A sole voter asks its learners.
                 (true, Loss::Unconfirmed(last)) => {
                     let old = checker.configuration(checker.configured_by(last));
                     let elects = |voter| voter == victim.id || would_vote(old, last, voter);
-                    let can_win = old.is_voter(victim.id) && old.all_voters().all(elects);
+                    let can_win = old.is_voter(victim.id)
+                        && old.all_voters().all(elects)
+                        && (old.all_voters().count() > 1
+                            || old.members.keys().copied().all(elects));
                     return last >= committed || !can_win;
                 }
                 (true, Loss::Wiped) => (EntryId::default(), vec![EntryId::default()]),

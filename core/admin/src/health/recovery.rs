@@ -61,9 +61,9 @@ pub(super) fn confirmation_advice(state: &ClusterState) -> Option<String> {
     let unconfirmed = state.statuses().filter(|own| own.not_ready.contains(&NotReady::Unconfirmed));
     let nodes = list_nodes(unconfirmed.map(|status| status.node))?;
     Some(format!(
-        "the data on {nodes} may be an old copy, so an election needs all voters; start them, or, \
-         if one is gone for good or all are up already, see \"A node is unconfirmed\" in \
-         docs/operations.md"
+        "the data on {nodes} may be an old copy, so an election needs all voters, and the \
+         learners of a sole voter; start them, or, if one is gone for good or all are up already, \
+         see \"A node is unconfirmed\" in docs/operations.md"
     ))
 }
 
