@@ -34,6 +34,9 @@ const KEYS: u64 = 320_000;
 /// The number of users, roles or watches at the full scale.
 const USERS: u64 = 4_000;
 
+/// The name of the user that has those roles.
+const USER: &str = "user";
+
 /// How many small changes a journal file has.
 const CHANGES_PER_FILE: u64 = 10_000;
 
@@ -118,22 +121,33 @@ pub fn user_change(scale: Scale, meter: Meter<'_>) {
     meter(&mut || node.add_user(&"new".into()));
 }
 
+/// The names of the workloads of [`permitted_gets`], and their numbers of roles.
+pub const ROLES: [(&str, u64); 2] = [("get with one role", 1), ("get with many roles", 1_000)];
+
+/// Measures the gets of a user that has this many `roles`, and returns their number.
+pub fn permitted_gets(roles: u64, meter: Meter<'_>) -> u64 {
+    const COUNT: u64 = 20_000;
+    let mut node = Bare::with_roles(roles);
+    let caller = Caller::User { name: USER.into(), password_revision: None };
+    let (read, limits) = (Read::get(key(roles / 2)), Limits::default());
+    node.set(key(roles / 2), "value".into());
+    meter(&mut || {
+        for _ in 0..COUNT {
+            let get = |budget: &mut WorkBudget| {
+                node.store.read_as(&caller, Duration::ZERO, &read, &limits, budget)
+            };
+            WorkBudget::unlimited(get).expect("the user may read the key");
+        }
+    });
+    COUNT
+}
+
 /// How many watches are checked again when a role loses its permission. Its user has many roles,
 /// and a watch for each. So has root.
 pub fn revocation(scale: Scale) -> u64 {
-    let mut node = Bare::new();
-    let users = [ROOT, "user"].map(Name::from);
-    users.iter().for_each(|user| node.add_user(user));
-    node.write(Write::Auth(AuthChange::GrantRole { user: ROOT.into(), role: ROOT.into() }));
-    node.write(Write::Auth(AuthChange::Enable { token_key: Secret::new("key") }));
+    let mut node = Bare::with_roles(scale.of(USERS));
+    let users = [ROOT, USER].map(Name::from);
     let (mut watchers, limits, out) = (Watchers::default(), Limits::default(), &mut Vec::new());
-    for number in 0..scale.of(USERS) {
-        let (role, keys) = (Name::from(number.to_string()), KeyRange::Prefix(key(number)));
-        let permission = Permission { access: Access::Read, keys };
-        node.write(Write::Auth(AuthChange::AddRole { role: role.clone() }));
-        node.write(Write::Auth(AuthChange::GrantPermission { role: role.clone(), permission }));
-        node.write(Write::Auth(AuthChange::GrantRole { user: users[1].clone(), role }));
-    }
     for (stream, name) in (0..).map(Ticket).zip(users) {
         for id in 0..scale.of(USERS) {
             let caller = Caller::User { name: name.clone(), password_revision: None };
@@ -204,6 +218,22 @@ impl Bare {
     fn new() -> Self {
         let disk = Disk::new(&raft_kv_testbed::config(NodeId(1), 1, true));
         Self { store: Store::default(), disk, index: Index(0) }
+    }
+
+    /// Has root, and [`USER`] with this many roles. Each lets it read one prefix.
+    fn with_roles(count: u64) -> Self {
+        let mut node = Self::new();
+        [ROOT, USER].into_iter().for_each(|user| node.add_user(&user.into()));
+        node.write(Write::Auth(AuthChange::GrantRole { user: ROOT.into(), role: ROOT.into() }));
+        node.write(Write::Auth(AuthChange::Enable { token_key: Secret::new("key") }));
+        for number in 0..count {
+            let (role, keys) = (Name::from(number.to_string()), KeyRange::Prefix(key(number)));
+            let permission = Permission { access: Access::Read, keys };
+            node.write(Write::Auth(AuthChange::AddRole { role: role.clone() }));
+            node.write(Write::Auth(AuthChange::GrantPermission { role: role.clone(), permission }));
+            node.write(Write::Auth(AuthChange::GrantRole { user: USER.into(), role }));
+        }
+        node
     }
 
     fn write(&mut self, write: Write) {

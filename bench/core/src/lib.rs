@@ -19,3 +19,10 @@ pub use node::Scale;
 
 /// Runs a part of a workload that is to be measured. The preparation happens outside these calls.
 pub type Meter<'a> = &'a mut dyn FnMut(&mut dyn FnMut());
+
+/// The names of the workloads whose instructions are counted.
+pub fn workloads() -> impl Iterator<Item = &'static str> {
+    let requests = requests::Requests::ALL.map(requests::Requests::name);
+    let updates = objects::Updates::ALL.map(objects::Updates::name);
+    requests.into_iter().chain(updates).chain(growth::ROLES.map(|(name, _)| name))
+}

@@ -3,9 +3,10 @@
 //!
 //!     cargo run --release -p raft-kv-core-bench -- 'pod beside idle keys'
 
-use raft_kv_core_bench::Scale;
+use raft_kv_core_bench::growth::{ROLES, permitted_gets};
 use raft_kv_core_bench::objects::Updates;
 use raft_kv_core_bench::requests::Requests;
+use raft_kv_core_bench::{Scale, workloads};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -14,12 +15,11 @@ fn main() -> ExitCode {
         println!("{}", requests.run(&mut measured));
     } else if let Some(updates) = Updates::ALL.into_iter().find(|updates| updates.name() == name) {
         println!("{}", updates.run(Scale::Small, &mut measured).operations);
+    } else if let Some((_, roles)) = ROLES.into_iter().find(|(own, _)| *own == name) {
+        println!("{}", permitted_gets(roles, &mut measured));
     } else {
         eprintln!("usage: raft-kv-core-bench WORKLOAD, which is one of:");
-        for name in Requests::ALL.map(Requests::name).iter().chain(&Updates::ALL.map(Updates::name))
-        {
-            eprintln!("  {name}");
-        }
+        workloads().for_each(|name| eprintln!("  {name}"));
         return ExitCode::from(2);
     }
     ExitCode::SUCCESS

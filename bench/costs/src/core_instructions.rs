@@ -2,15 +2,12 @@
 
 use crate::callgrind;
 use crate::record::Count;
-use raft_kv_core_bench::objects::Updates;
-use raft_kv_core_bench::requests::Requests;
+use raft_kv_core_bench::workloads;
 use std::path::Path;
 
 /// Runs each workload of `program`, and leaves its profile in the directory `profiles`.
 pub(crate) fn measure(program: &Path, profiles: &Path) -> Result<Vec<Count>, String> {
-    let names =
-        Requests::ALL.map(Requests::name).into_iter().chain(Updates::ALL.map(Updates::name));
-    names.map(|name| measure_workload(program, name, profiles)).collect()
+    workloads().map(|name| measure_workload(program, name, profiles)).collect()
 }
 
 fn measure_workload(program: &Path, name: &str, profiles: &Path) -> Result<Count, String> {

@@ -32,6 +32,9 @@ const CLIENTS_PER_CONNECTION: usize = 16;
 /// Each client sends this many requests of each kind, one after another, on keys of its own.
 const REQUESTS_PER_CLIENT: usize = 400;
 
+/// A share is the median of this many runs, because one of them may meet other work of the node.
+const RUNS: usize = 3;
+
 const VALUE: &[u8] = &[b'v'; 256];
 
 /// Each session has a lease and a connection of its own, and renews the lease twice.
@@ -116,11 +119,16 @@ impl Leader<'_> {
             }
             Ok(())
         };
-        let before = self.usage()?;
-        try_join_all((0..CLIENTS).map(client)).await?;
-        let after = self.usage()?;
-        let driver = after.driver_nanoseconds - before.driver_nanoseconds;
-        Ok(100.0 * driver / (after.nanoseconds - before.nanoseconds))
+        let mut shares = [0.0; RUNS];
+        for share in &mut shares {
+            let before = self.usage()?;
+            try_join_all((0..CLIENTS).map(client)).await?;
+            let after = self.usage()?;
+            let driver = after.driver_nanoseconds - before.driver_nanoseconds;
+            *share = 100.0 * driver / (after.nanoseconds - before.nanoseconds);
+        }
+        shares.sort_by(f64::total_cmp);
+        Ok(shares[RUNS / 2])
     }
 
     async fn flushes_per_second_of_renewals(&self) -> Result<f64> {

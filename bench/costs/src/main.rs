@@ -79,7 +79,8 @@ impl Group {
             }
             Self::Core => {
                 "Instructions of the core per request, on x86-64. The first three are small \
-                 requests, summed\nover three nodes. The others are the updates of [storage]."
+                 requests, summed\nover three nodes. Then come the updates of [storage], and the \
+                 gets of a user on a bare store."
             }
             Self::Node => "Instructions of a real node per request of a single client, on x86-64.",
             Self::Load => "The leader of three real nodes. Puts and gets come from 256 clients.",
