@@ -174,9 +174,13 @@ impl Channel {
                 bytes += piece_bytes - bulk;
             }
         }
+        let first_urgent = parts.len();
         bytes += self.senders[URGENT].fill(now, &mut parts, position, piece_bytes, false);
         // A follower would drop a new leader's first entries if they came before its testimony.
-        parts[first_message..].sort_by_key(|part| !is_leaders_testimony(part));
+        // Each lane keeps its order, so the urgent messages before that go ahead too.
+        if let Some(last) = parts[first_urgent..].iter().rposition(is_leaders_testimony) {
+            parts[first_message..=first_urgent + last].rotate_right(last + 1);
+        }
         let is_padding = self.owes_padding();
         let wants_acknowledgement =
             self.window.on_sent(now, bytes, self.owes_ping, self.has_data());

@@ -329,7 +329,7 @@ fn testimony(current: Option<Leadership>) -> PeerBody {
 #[test]
 fn testimony_of_a_new_leader_arrives_before_its_first_entry() {
     let current = Leadership { term: Term(1), first: Index(2), previous_term: Term(1), nonce: 1 };
-    let messages = [testimony(Some(current)), append(10)];
+    let messages = [PeerBody::Subscribe, testimony(Some(current)), append(10)];
     let mut channel = Channel::new(settings(), at(0));
     messages.iter().for_each(|body| channel.push(at(0), body.clone()));
     assert_eq!(channel.next_packet(at(0)).unwrap().parts, messages.map(Part::Message));

@@ -127,7 +127,7 @@ impl Replica {
     #[inline]
     fn route_write(&mut self, origin: Origin, write: ClientWrite) {
         let command = &write.command;
-        // The store would refuse this write only after it had taken space in the log, or some member
+        // The store would refuse this write only after it had taken space in the log, or a member
         // could not apply it. This node may not know a new permission or cluster version yet, so it
         // checks as for a read.
         if origin.is_client()
