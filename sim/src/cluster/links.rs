@@ -146,7 +146,7 @@ impl Cluster {
             match output {
                 Output::Dial(connection, _) => self.dial((id, start), connection),
                 Output::Close(connection, goodbye) => {
-                    check_goodbye(id, goodbye.as_ref())?;
+                    self.check_goodbye(index, goodbye.as_ref())?;
                     if let Some(socket) = self.connections.find(id, connection) {
                         self.close_socket(socket, goodbye);
                     }
@@ -385,9 +385,7 @@ impl Cluster {
                 {
                     Ok(connection) => socket.connection = Some(connection),
                     Err(error) => {
-                        if !is_removed_and_outdated(node.replica.as_ref(), &error) {
-                            check_goodbye(node.id, Some(&error))?;
-                        }
+                        self.check_goodbye(index, Some(&error))?;
                         self.close_socket(id, Some(error));
                     }
                 }
@@ -396,20 +394,28 @@ impl Cluster {
         }
         self.handle_link_outputs(index, peer_start)
     }
-}
 
-/// Whether a hello is refused because the cluster's version was raised after its sender's removal.
-/// The version must never exceed what a member supports.
-fn is_removed_and_outdated(replica: Option<&Replica>, error: &Error) -> bool {
-    let Error::Refused { reason: ConfChangeError::TooOld { node, .. } } = error else {
-        return false;
-    };
-    replica.is_some_and(|replica| !replica.raft().configuration().members.contains_key(node))
-}
-
-/// Simulated members follow the protocol, so only a second process is a reason for a goodbye.
-fn check_goodbye(node: NodeId, goodbye: Option<&Error>) -> Check {
-    let is_justified =
-        matches!(goodbye, None | Some(Error::NodeTaken { .. } | Error::OlderCopy { .. }));
-    ensure(is_justified, Property::Frames, || format!("node {node} rejects a peer: {goodbye:?}"))
+    /// Checks the reason for which a node ends a connection. Simulated members follow the protocol,
+    /// so it can only be a second process or an old build.
+    fn check_goodbye(&self, index: usize, goodbye: Option<&Error>) -> Check {
+        let own = &self.nodes[index];
+        let is_justified = match goodbye {
+            None | Some(Error::NodeTaken { .. } | Error::OlderCopy { .. }) => true,
+            // The version must never exceed what a member supports. But a cut link can hold back
+            // the handshake of a process from before its upgrade (seed 145120369).
+            Some(Error::Refused {
+                reason: ConfChangeError::TooOld { node, supported, required },
+            }) => {
+                let present = self.nodes[node.0 as usize - 1].cluster_version_max;
+                let is_removed =
+                    |replica: &Replica| !replica.raft().configuration().members.contains_key(node);
+                (*supported + 1..=present).contains(required)
+                    || own.replica().is_some_and(is_removed)
+            }
+            Some(_) => false,
+        };
+        ensure(is_justified, Property::Frames, || {
+            format!("node {} rejects a peer: {goodbye:?}", own.id)
+        })
+    }
 }

@@ -197,6 +197,12 @@ impl<'a> Site<'a> {
                 self.step(to, Input::Peer(envelope));
             }
         }
+        // A cluster that those messages have formed can stop a node before its own nodes run.
+        for index in 0..self.machines.len() {
+            if self.machines[index].is_running() {
+                self.note_cluster(index)?;
+            }
+        }
         let mut acknowledging = Vec::new();
         for index in 0..self.machines.len() {
             if self.machines[index].is_running() {
