@@ -11,7 +11,7 @@ from kubeadm import ControlPlane, enter_namespaces, fails, peer_url
 from kubernetes import BOTH, CACHED, CORE, name, thing, version
 from stores import kill, main, output, program, same, until
 
-RUNBOOK = (Path(__file__).resolve().parents[2] / "docs/operations.md").read_text()
+RUNBOOK = (Path(__file__).resolve().parents[2] / "docs/etcd.md").read_text()
 SAVE, TO_RAFT_KV, TO_ETCD = re.findall(r"```sh\n(.*?)```", RUNBOOK.split("## Migrate from etcd")[1], re.S)
 LISTS = [*BOTH, f"{CORE}/events", "/api/v1/pods", "/api/v1/namespaces",
          "/apis/rbac.authorization.k8s.io/v1/clusterroles"]

@@ -1,9 +1,9 @@
-"""Rehearses docs/operations.md: causes each emergency, and runs the page's commands for it.
+"""Rehearses the manual's procedures: causes each emergency, and runs the commands for it.
 
 Usage: runbook.py ADDRESS1 ... ADDRESS5, in an empty directory and with the binaries on PATH.
 
-The page is written for the machines db1 to db5 under systemd. Here a machine is a folder and a
-port, a service is a child process, and the bucket is a directory. Every line of output on the page
+The pages are written for the machines db1 to db5 under systemd. Here a machine is a folder and a
+port, a service is a child process, and the bucket is a directory. Every line of output on a page
 must be printed, in that order, and may be cut short with `...`. Numbers may differ, except where
 the reader waits for them.
 """
@@ -15,6 +15,7 @@ from transcript import Command, ROOT, bash, normalized
 # The headings of the `sh` blocks, which cannot run here.
 NOT_REHEARSED = [
     "Back up",  # needs S3; tests/compat/archive.py does the same
+    "Coming from etcd",  # needs etcdctl; tests/docs/tutorial.py has a similar example
     "Migrate from etcd", "Migrate from etcd", "Return to etcd",  # see tests/compat/migration.py
 ]
 HERE = Path.cwd()
@@ -22,7 +23,8 @@ ADDRESSES = {f"db{n}:8001": address for n, address in enumerate(sys.argv[1:], 1)
 # The copy in "Lost writes" borrows the port of db5, which is free by then.
 SPARE_PORT = {name: ADDRESSES["db5:8001"] for name in ("db1:8002", "0.0.0.0:8002")}
 VARYING = r"\b[0-9a-f]{8,}\b|\d[\d.,]*( ?([KMG]i)?B\b| bytes| m?s\b)?"
-PAGE = transcript.blocks("docs/operations.md")
+PAGES = ["operations", "recovery", "troubleshooting", "undo", "etcd"]
+PAGE = [block for name in PAGES for block in transcript.blocks(f"docs/{name}.md")]
 pending = [block for block in PAGE if block.commands]
 members, services = ["db1", "db2", "db3"], {}
 units = {"raft-kv": "raft-kv --config /etc/raft-kv/raft-kv.toml",
@@ -210,7 +212,7 @@ def rehearse():
     do("raft-cli get app/limits/cpu | grep -x 2")
     systemctl("stop", "db1", "raft-kv-archiver")  # It first stores all that is committed.
     run("Undo a wrong change")
-    run("The quota")
+    run("The store is full")
 
     Path("db5/lib").mkdir(parents=True)
     run("Practise a restore")

@@ -1,9 +1,10 @@
-//! Checks docs/operations.md. tests/docs/runbook.py runs its commands, and compares their output.
+//! Checks the manual's procedures for operators. tests/docs/runbook.py runs their commands, and
+//! compares their output.
 
 use crate::harness::{Cluster, binary, skipped};
 use std::process::Command;
 
-const RUNBOOK: &str = include_str!("../../docs/operations.md");
+const TROUBLESHOOTING: &str = include_str!("../../docs/troubleshooting.md");
 const ALERTS: &str = include_str!("../../deploy/monitoring/alerts.yml");
 
 #[test]
@@ -31,6 +32,7 @@ fn the_runbook_covers_every_alert() {
         ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(!alerts.is_empty());
     for alert in alerts {
-        assert!(RUNBOOK.contains(&format!("`{alert}`")), "docs/operations.md lacks {alert}");
+        let is_covered = TROUBLESHOOTING.contains(&format!("`{alert}`"));
+        assert!(is_covered, "docs/troubleshooting.md lacks {alert}");
     }
 }
