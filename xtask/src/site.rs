@@ -76,7 +76,7 @@ fn stage(dir: &Path, project: &Project) -> Result {
             }
         };
         match (name.as_str(), &project.security_contact) {
-            ("docs/commands.md", _) => text += &commands::reference()?,
+            ("docs/reference/commands.md", _) => text += &commands::reference()?,
             ("SECURITY.md", Some(contact)) => text += &format!("\n**Contact:** {contact}\n"),
             _ => {}
         }
