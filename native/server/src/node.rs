@@ -50,6 +50,7 @@ use raft_kv_disk::startup::permission;
 use raft_kv_disk::startup::recovery::Opened;
 use raft_kv_disk::startup::restored;
 use raft_kv_disk::system::limits::{MEMORY_BYTES_DEFAULT, memory_bytes};
+use raft_kv_disk::system::process::ProcessMemory;
 use raft_kv_disk::transfer::upload;
 use raft_kv_log::wal::{SEGMENT_BYTES, Wal};
 use raft_kv_net::address::{host_and_port, is_loopback};
@@ -285,8 +286,8 @@ async fn run_incarnation(
     threads.recorder =
         Recorder::start(&files, metrics.history.clone(), metrics.disk_free_bytes.subscribe());
     threads.server = Some(Server::start(&api, listener)?);
-    let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
-    threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;
+    let gauge = control.hooks.memory.clone().unwrap_or_else(|| Arc::new(ProcessMemory::open()));
+    threads.sampler = Some(Sampler::start(api.clone(), gauge).map_err(NodeError::cannot_start)?);
     records::start(&api, &files, is_unconfirmed);
     tokio::spawn(announce::run_rounds(transport.clone()));
     let shared = api.for_driver();

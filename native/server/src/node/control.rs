@@ -21,8 +21,8 @@ pub struct Hooks {
     pub notifies_systemd: bool,
     /// The web page that the node serves at `/`.
     pub page: Page,
-    /// Measures the memory that the process holds. Without it, the node sheds no load, and relies
-    /// on its estimates alone.
+    /// Measures the memory that the process holds. The default is what the kernel reports. The
+    /// crate `raft-kv-allocator` has a gauge that is quicker to notice a shortage.
     pub memory: Option<Arc<dyn MemoryGauge>>,
 }
 

@@ -3,7 +3,6 @@
 //! The node is in `raft-kv-server`. This adds what belongs to a process: signals, output, the
 //! allocator and the exit code.
 
-mod allocator;
 mod console;
 mod demo;
 mod page;
@@ -12,13 +11,17 @@ mod resolver;
 
 use console::{Console, print_fatal};
 use raft_kv::{ExitError, Parsed};
-use raft_kv_server::{Hooks, Node, NodeOptions, Page, ProcessMemory};
+use raft_kv_allocator::{Allocator, Gauge};
+use raft_kv_server::{Hooks, Node, NodeOptions, Page};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::{env, io};
 use tokio::runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     resolver::configure();
@@ -70,7 +73,7 @@ async fn serve(
         console: raft_kv_server::Console::new(move |line| console.print(line)),
         notifies_systemd: true,
         page,
-        memory: Some(Arc::new(allocator::Gauge(ProcessMemory::open()))),
+        memory: Some(Arc::new(Gauge::open())),
     };
     let node = Node::spawn(options, hooks)?;
     loop {

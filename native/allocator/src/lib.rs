@@ -1,5 +1,21 @@
 //! The allocator of `raft-kv`: mimalloc, with a count of the bytes that are in use.
+//!
+//! A program that embeds a node should use it too. The node then notices a shortage of memory
+//! between two readings, can have free memory returned, and measures `RLIMIT_DATA` exactly.
+//!
+//! ```
+//! use raft_kv_allocator::{Allocator, Gauge};
+//! use raft_kv_server::Hooks;
+//! use std::sync::Arc;
+//!
+//! #[global_allocator]
+//! static ALLOCATOR: Allocator = Allocator;
+//!
+//! // Pass these to `Node::spawn`.
+//! let hooks = Hooks { memory: Some(Arc::new(Gauge::open())), ..Hooks::default() };
+//! ```
 
+#![warn(missing_docs)]
 #![expect(unsafe_code, reason = "an allocator is unsafe to implement and to configure")]
 
 #[cfg(target_os = "linux")]
@@ -14,9 +30,6 @@ use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
 /// A thread reports its allocations in steps of this many bytes, so that threads rarely write to
 /// the same cache line.
 const BATCH_BYTES: isize = 64 << 10;
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
 
 /// The bytes that are in use, as far as the threads have reported them.
 static HEAP_BYTES: AtomicIsize = AtomicIsize::new(0);
@@ -37,9 +50,16 @@ unsafe extern "C" {
     safe fn mi_collect(force: bool);
 }
 
-/// Measures this process and its allocator.
+/// Measures a process whose global allocator is [`Allocator`].
 #[derive(Debug)]
-pub(crate) struct Gauge(pub(crate) ProcessMemory);
+pub struct Gauge(ProcessMemory);
+
+impl Gauge {
+    /// Finds the limits of the process.
+    pub fn open() -> Self {
+        Self(ProcessMemory::open())
+    }
+}
 
 impl MemoryGauge for Gauge {
     fn read(&self) -> Option<MemoryReading> {
@@ -88,10 +108,12 @@ fn counted(bytes: isize, allocate: impl FnOnce() -> *mut u8) -> *mut u8 {
     pointer
 }
 
-struct Counting;
+/// The global allocator.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Allocator;
 
 // SAFETY: every call is forwarded unchanged to mimalloc, and counting does not use this allocator.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         counted(layout.size().cast_signed(), || unsafe { MiMalloc.alloc(layout) })

@@ -3,7 +3,8 @@
 //! That limit counts writable mappings. mimalloc maps its arenas writable in steps of 128 MiB or
 //! more, and never unmaps them, so the kernel's count would neither warn of the limit nor ever
 //! fall. Under such a limit, mimalloc therefore gets an arena that is writable only where it is
-//! used. Other limits count resident pages, and need none of this.
+//! used. Under `RLIMIT_AS` it gets one too, because it would otherwise try to reserve more than
+//! fits. Other limits count resident pages, and need none of this.
 
 use rustix::mm::{Advice, MapFlags, MprotectFlags, ProtFlags, madvise, mmap_anonymous, mprotect};
 use rustix::process::{Resource, getrlimit};
@@ -21,6 +22,7 @@ const LIMIT_BYTES_MAX: u64 = 256 << 30;
 const GAPS_MAX: u64 = 16_384;
 
 // Values of `mi_option_t` in mimalloc 3.7. Cargo.toml pins that version.
+const ARENA_RESERVE_KIB: c_int = 23;
 const PAGE_COMMIT_ON_DEMAND: c_int = 40;
 const MINIMAL_PURGE_KIB: c_int = 44;
 
@@ -52,14 +54,18 @@ pub(super) fn install_once() {
 }
 
 fn install() -> Option<bool> {
-    let limit = getrlimit(Resource::Data).current.filter(|bytes| *bytes <= LIMIT_BYTES_MAX)?;
-    let address_space = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
+    let [data, address_space] =
+        [Resource::Data, Resource::As].map(|it| getrlimit(it).current.unwrap_or(u64::MAX));
+    let limit = Some(data.min(address_space / 2)).filter(|bytes| *bytes <= LIMIT_BYTES_MAX)?;
     let size = usize::try_from((SIZE_FACTOR * limit).min(address_space / 2)).ok()?;
     let gap_kib = ((limit / GAPS_MAX) >> 10).next_power_of_two().max(64);
     let flags = MapFlags::PRIVATE | MapFlags::NORESERVE;
     // SAFETY: the mapping is new, only mimalloc gets it, and no other thread is allocating yet.
     unsafe {
         let start = mmap_anonymous(null_mut(), size, ProtFlags::empty(), flags).ok()?;
+        // Near the limit, mimalloc would try to reserve another arena before each mapping. Every
+        // attempt advances its address hint so far that it needs 64 KiB more of its page map.
+        mi_option_set(ARENA_RESERVE_KIB, 0);
         // Otherwise the first block of each size above 84 KiB would take a whole page of 4 MiB.
         mi_option_set(PAGE_COMMIT_ON_DEMAND, 1);
         mi_option_set(MINIMAL_PURGE_KIB, gap_kib as c_long);
