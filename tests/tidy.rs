@@ -127,6 +127,7 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("sim", &format!("{node} admin check")),
         // The checker of traces must share no logic with the Raft that it can check.
         ("sim/check", "text"),
+        ("docs", ""),
         ("etcd-api", ""),
         ("native/text", ""),
         ("native/net", "protocol text"),
@@ -135,9 +136,10 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("native/backup", "consensus protocol store log etcd-api net client text"),
         ("native/disk", &format!("{node} net backup")),
         ("native/server", &format!("{node} etcd-api net client backup disk")),
-        ("native/cli", "protocol store log admin etcd-api net client backup text"),
-        ("native", "consensus protocol admin net client backup server cli text"),
-        ("web", &format!("{node} admin sim check testbed")),
+        ("native/allocator", "server"),
+        ("native/cli", "protocol store log admin etcd-api net client backup text manual"),
+        ("native", "consensus protocol admin net client backup server allocator cli text"),
+        ("web", &format!("{node} admin sim check testbed manual")),
         ("tests/testbed", node),
         ("tests/launcher", ""),
         ("tests/site", ""),
@@ -333,6 +335,31 @@ fn checks_skip_only_through_the_helpers_that_fail_in_ci() {
     let mut found = find(&["rs", "py", "sh", "js"], |line| line.contains(label));
     found.retain(|line| !helpers.iter().any(|helper| line.starts_with(helper)));
     assert_none(&found, &format!("call `skipped` of one of {helpers:?}"));
+}
+
+#[test]
+fn the_programs_carry_every_page_of_the_manual() {
+    let pages = files(&["md"]).into_iter().map(|file| relative(&file));
+    let pages = pages.filter_map(|it| Some(it.strip_prefix("docs/")?.replace(".md", "")));
+    let embedded = raft_kv_manual::pages().map(|page| page.path.to_owned());
+    let embedded = BTreeSet::from_iter(embedded.chain(["SUMMARY".to_owned()]));
+    assert_eq!(embedded, BTreeSet::from_iter(pages), "list the pages in docs/manual.rs");
+}
+
+#[test]
+fn advice_names_a_topic_of_the_manual() {
+    let is_dead = |rest: &str| {
+        let topic = rest.split(|c: char| !c.is_ascii_lowercase() && c != '-').next().unwrap();
+        !topic.is_empty() && raft_kv_manual::find(raft_kv_manual::pages(), topic).is_none()
+    };
+    let found = find(&["rs", "yml"], |line| line.split("raft-cli manual ").skip(1).any(is_dead));
+    let found = outside(found, &["native/cli/src/manual.rs", "tests/tidy.rs"]);
+    assert_none(&found, "name a page or an anchor that exists");
+
+    // An installed program has no files beside it.
+    let cites_file = |line: &str| line.contains(" docs/");
+    let found = ["consensus/src", "core", "native"].map(|dir| code_lines(dir, cites_file));
+    assert_none(&found.concat(), "say `see raft-cli manual TOPIC` instead");
 }
 
 #[test]

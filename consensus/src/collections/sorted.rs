@@ -1,6 +1,6 @@
 //! Strict deserializers for `BTreeSet` and `BTreeMap`, for use with `#[serde(deserialize_with)]`.
 //!
-//! The formats require keys in strictly ascending order (`docs/formats.md`). Serde's own
+//! The formats require keys in strictly ascending order (`docs/design/formats.md`). Serde's own
 //! implementations would silently reorder keys and drop duplicates.
 
 use serde::de::{Error, MapAccess, Visitor};

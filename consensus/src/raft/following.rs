@@ -71,8 +71,8 @@ impl Raft {
                 "Leader Completeness is broken: leader {from} of term {} overwrites entry {first}, \
                  but the commit index is {}; this node's data directory holds committed writes \
                  that the other nodes lack, probably because one of them was restored from a \
-                 backup. Do not wipe it: stop all nodes, copy every data directory, and see \"A \
-                 node stops with a broken invariant\" in raft-kv's docs/operations.md",
+                 backup. Do not wipe it: stop all nodes, copy every data directory, and see \
+                 raft-cli manual a-node-stops-with-a-broken-invariant",
                 self.term(),
                 self.commit
             );

@@ -65,7 +65,7 @@ pub struct Health {
     pub title: String,
     /// The evidence and what to do, in sentences.
     pub detail: String,
-    /// The name and the result of each check. `docs/monitoring.md` lists them.
+    /// The name and the result of each check. `docs/reference/metrics.md` lists them.
     #[serde(skip)]
     pub checks: Vec<(&'static str, Finding)>,
 }

@@ -99,7 +99,7 @@ pub enum Skip {
     Lock,
 }
 
-/// The start of a saved plan. `docs/formats.md` specifies the file.
+/// The start of a saved plan. `docs/design/formats.md` specifies the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// Always [`Header::FORMAT`].

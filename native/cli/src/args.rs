@@ -8,8 +8,8 @@ use super::shared::usage_message;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
     alarm, apply, auth, backup, bench, bundle, certs, doctor, edit, events, exec, export, history,
-    import, init, lease, lock, member, register, render, restore, top, txn, ui, undo, upgrade,
-    usage, watch,
+    import, init, lease, lock, manual, member, register, render, restore, top, txn, ui, undo,
+    upgrade, usage, watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -118,7 +118,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("Backups", "backup restore import-etcd"),
     ("Cluster", "init member transfer upgrade"),
     ("Security", "certs user role auth"),
-    ("Other commands", "bench completions"),
+    ("Other commands", "manual bench completions"),
 ];
 
 /// Help heading for the options that every command accepts.
@@ -378,6 +378,12 @@ pub(super) enum Command {
     /// Create a CA and certificates for TLS
     #[command(subcommand, after_help = certs::EXAMPLES)]
     Certs(certs::Command),
+    /// Print the manual, or one of its pages or sections
+    #[command(after_help = manual::EXAMPLES)]
+    Manual {
+        /// A page, or the anchor of a section [default: list the pages]
+        topic: Option<String>,
+    },
     /// Measure throughput and latency
     #[command(after_help = bench::EXAMPLES)]
     Bench(bench::Bench),

@@ -41,6 +41,7 @@ mod keys;
 mod lease;
 pub mod load;
 mod lock;
+mod manual;
 mod member;
 mod mirror;
 mod outage;
@@ -152,6 +153,7 @@ async fn run(mut cli: Cli, page: Page, output: &Output) -> Result<(), CliError> 
         Command::Certs(_)
             | Command::Completions { .. }
             | Command::Man { .. }
+            | Command::Manual { .. }
             | Command::ImportEtcd(_)
     );
     if is_offline {
@@ -284,6 +286,7 @@ async fn dispatch(
         Command::Bench(load) => {
             bench::run(load, &cluster.addresses, &options, cli.timeout, output).await
         }
+        Command::Manual { topic } => manual::run(topic.as_deref(), output),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "raft-cli", &mut script);

@@ -516,8 +516,8 @@ fn has_data(survivors: Vec<(NodeId, String)>) -> Obstacle {
     refuse(format!(
         "{} {verb} data that may be newer than the source, so nothing was changed; keep that \
          data: if a majority has it, the other nodes are resynced by themselves, and otherwise see \
-         \"Lost quorum\" in docs/operations.md; to give it up on purpose, see \"Go back to an \
-         earlier state\" there",
+         raft-cli manual lost-quorum; to give it up on purpose, see \
+         raft-cli manual go-back-to-an-earlier-state",
         Vec::from_iter(names).join(" and ")
     ))
 }

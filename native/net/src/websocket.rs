@@ -192,7 +192,7 @@ pub fn decode(
         Some(Message::Text(text)) => {
             let frame = serde_json::from_str(&text).map_err(|error| {
                 ConnectionError::Protocol(invalid(&format!(
-                    "invalid JSON frame ({}); see docs/formats.md",
+                    "invalid JSON frame ({}); see raft-cli manual formats",
                     json::describe(&error)
                 )))
             })?;
@@ -208,7 +208,7 @@ pub fn undecodable(message: &[u8], error: DecodeError) -> ConnectionError {
         DecodeError::Version(want) if is_handshake(message) => {
             Error::VersionMismatch { have: VERSION, want }
         }
-        error => invalid(&format!("{error}; see docs/formats.md")),
+        error => invalid(&format!("{error}; see raft-cli manual formats")),
     })
 }
 

@@ -27,7 +27,8 @@
 //!
 //! A node installs no signal handler, `tracing` subscriber or allocator, prints nothing, and never
 //! exits the process. Its one change to the process is to raise the soft limit on open files.
-//! [`Hooks`] and [`data_dir`] have what the `raft-kv` binary needs in addition.
+//! It sheds load when the whole process nears its memory limit. [`Hooks`] and [`data_dir`] have
+//! what the `raft-kv` binary needs in addition.
 
 #![warn(missing_docs)]
 
@@ -83,9 +84,12 @@ pub mod testing {
     pub use crate::api::Api;
     pub use crate::api::etcd::calls;
     pub use crate::api::server::{Server, THREAD_NAME};
+    pub use crate::api::websocket::IN_FLIGHT_MAX;
     pub use crate::inbox::{Inbox, Inputs, Responder, Submitted};
     pub use crate::metrics::Metrics;
+    pub use crate::net::limits::{ANONYMOUS_AGE_MAX, PENDING_MAX};
     pub use crate::net::listener::Listener;
+    pub use crate::node::resources::MEMORY_BYTES_MIN;
     pub use crate::settings::Settings;
     pub use crate::transport::PEER_PATH;
     pub use raft_kv_disk::identity::{Identity, Origin};

@@ -98,7 +98,8 @@ impl Tab for ClusterTab {
             self.keys.update(move |keys| keys.open(&link));
         }
         if view == View::Runbook {
-            let section = runbook::section(path.strip_prefix("runbook/").unwrap_or("runbook"));
+            let section =
+                runbook::section(path.strip_prefix("runbook/").unwrap_or("troubleshooting"));
             if section.is_none() {
                 notice::show("The runbook has no such section.")?;
             }

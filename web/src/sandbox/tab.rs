@@ -249,7 +249,8 @@ impl SandboxTab {
         self.draw(if self.player.playback.is_playing() { Cause::Frame } else { Cause::Input })
     }
 
-    /// Sends the status that docs/playground.md describes to the parent page. It has no secrets.
+    /// Sends the status that docs/learn/playground.md describes to the parent page. It has no
+    /// secrets.
     fn post_status(&self) -> Result {
         let sim = self.player.run().sim();
         let status = format!(

@@ -69,7 +69,7 @@ pub const DOWNLOADS: [Download; 6] = [
     download!("examples/traces", "tracer.py", "Python"),
     download!("examples/traces", "Tracer.java", "Java"),
     download!("examples/traces", "tracer.rs", "Rust"),
-    download!("docs", "traces.md", "The whole guide"),
+    download!("docs/learn", "traces.md", "The whole guide"),
 ];
 
 /// A button for each download.

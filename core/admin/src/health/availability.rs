@@ -57,7 +57,7 @@ fn no_quorum(state: &ClusterState, Tally { counted, voters }: Tally) -> Finding 
     }
     .to_owned();
     if has(Fault::Unreachable) || has(Fault::NoData) {
-        advice += ". If their data is gone, see \"Lost quorum\" in docs/operations.md";
+        advice += ". If their data is gone, see raft-cli manual lost-quorum";
     }
     if let Some(salvage) = recovery::salvage_advice(state) {
         advice += &format!(". {}", capitalize(&salvage));

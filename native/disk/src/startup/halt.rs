@@ -113,7 +113,7 @@ fn remedy(dir: &Path, halt: Halt) -> String {
         Halt::Fenced => format!(
             "{dir} is unchanged, and raft-kv export --data-dir {dir} FILE saves its writes; to run \
              this node's cluster again, stop the other one and run raft-kv unfence --data-dir \
-             {dir}; see \"Two clusters\" in docs/operations.md"
+             {dir}; see raft-cli manual two-clusters"
         ),
         Halt::Diverged => format!(
             "run raft-kv set-aside --data-dir {dir}, which keeps the data for raft-kv export and \
@@ -121,7 +121,7 @@ fn remedy(dir: &Path, halt: Halt) -> String {
         ),
         Halt::LostWrites => format!(
             "keep {dir}, which may have the only copy of those writes, and save them with raft-kv \
-             export --data-dir {dir} FILE; see \"Lost writes\" in docs/operations.md"
+             export --data-dir {dir} FILE; see raft-cli manual lost-writes"
         ),
     }
 }

@@ -1,6 +1,6 @@
 //! The etcd v3 API: gRPC services, and a JSON gateway in front of them.
 //!
-//! Each service translates its calls into the store's requests. docs/etcd-compatibility.md lists
+//! Each service translates its calls into the store's requests. docs/etcd.md lists
 //! the calls and the differences from etcd.
 //!
 //! | Module | Contents |

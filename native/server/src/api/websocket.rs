@@ -47,7 +47,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use tokio_tungstenite::tungstenite::{self, Message};
 
 /// Maximum number of requests in flight per connection.
-const IN_FLIGHT_MAX: usize = 1_024;
+pub const IN_FLIGHT_MAX: usize = 1_024;
 
 /// Maximum bytes of requests in flight per connection. The one that crosses it is still accepted.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;

@@ -146,8 +146,8 @@ impl Transcript {
             }
             Event::ForeignLeader { node } => {
                 warn!(
-                    "ignoring node {node}: it leads another cluster with the same ID; see \"Two \
-                     clusters\" in docs/operations.md"
+                    "ignoring node {node}: it leads another cluster with the same ID; see \
+                     raft-cli manual two-clusters"
                 );
                 None
             }

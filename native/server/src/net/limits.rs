@@ -27,7 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce, watch};
 use tracing::warn;
 
 /// The most slots reserved for pending connections. They can also use the free client slots.
-const PENDING_MAX: usize = 256;
+pub const PENDING_MAX: usize = 256;
 
 /// The usual memory of a connection apart from its calls, in bytes.
 const CONNECTION_BYTES: usize = 64 << 10;
@@ -36,7 +36,7 @@ const CONNECTION_BYTES: usize = 64 << 10;
 pub(crate) const SLOT_BYTES: usize = 80 << 10;
 
 /// A connection on which nobody has logged in is closed at this age.
-pub(crate) const ANONYMOUS_AGE_MAX: Duration = Duration::from_secs(30);
+pub const ANONYMOUS_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// A client counts as idle after this long without a request in flight.
 const IDLE_MIN: Duration = Duration::from_secs(1);

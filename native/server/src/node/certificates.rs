@@ -138,7 +138,7 @@ impl Reloader {
 fn warn_of_expiry(Expiry { certificate, ca }: Expiry) -> bool {
     let all = [
         (Some(certificate), "this node's certificate", "renew it with raft-cli certs node"),
-        (ca, "a trusted CA", "replace it as docs/operations.md describes"),
+        (ca, "a trusted CA", "see raft-cli manual replace-the-ca"),
     ];
     let mut is_any_due = false;
     for (validity, what, advice) in all {

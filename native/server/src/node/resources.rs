@@ -21,7 +21,7 @@ const BASE_BYTES: u64 = 80 << 20;
 const REPLICATION_COPIES: u64 = 32;
 
 /// The least memory that is planned with, in bytes. With less, a request of 1.5 MiB would not fit.
-const MEMORY_BYTES_MIN: u64 = 256 << 20;
+pub const MEMORY_BYTES_MIN: u64 = 256 << 20;
 
 /// The clients of a small node get this many bytes, but at most 5/16 of the memory.
 const CLIENT_BYTES_MIN: u64 = 128 << 20;

@@ -5,35 +5,41 @@
 //! uses.
 
 use crate::render::vnode::VNode;
+use raft_kv_manual::RUNBOOK;
 
-const RUNBOOK: &str = include_str!("../../../../docs/operations.md");
-
-/// What follows the quoted title of a section in a piece of advice.
-const REFERENCE_END: &str = "\" in docs/operations.md";
+/// What precedes a topic in a piece of advice.
+const REFERENCE: &str = "raft-cli manual ";
 
 /// A paragraph of advice, in which each reference to the runbook is a link.
 pub fn advice(mut text: &str) -> VNode {
     let mut parts = Vec::new();
-    while let Some((head, rest)) = text.split_once(REFERENCE_END)
-        && let Some((before, title)) = head.rsplit_once('"')
-    {
-        parts.extend([span(before), link(&anchor(title), title), span(" in the runbook")]);
-        text = rest;
+    while let Some((before, rest)) = text.split_once(REFERENCE) {
+        let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+        let topic;
+        (topic, text) = rest.split_at(end.unwrap_or(rest.len()));
+        let title = markdown(topic).and_then(|it| blocks(it).next()).and_then(heading);
+        parts.push(span(before));
+        match title {
+            Some((_, title)) => parts.extend([link(topic, title), span(" in the runbook")]),
+            None => parts.push(span(&format!("{REFERENCE}{topic}"))),
+        }
     }
     VNode::new("p").children(parts).child(span(text))
 }
 
-/// The section with this anchor up to the next heading of its level, or `None` if there is none.
-pub fn section(wanted: &str) -> Option<Vec<VNode>> {
-    let mut blocks = blocks().skip_while(|it| heading(it).is_none_or(|it| anchor(it.1) != wanted));
-    let (level, title) = heading(blocks.next()?)?;
-    let body = blocks.take_while(|block| heading(block).is_none_or(|(other, _)| other > level));
-    Some([VNode::new("h2").text(title)].into_iter().chain(body.map(block)).collect())
+/// The page or the section of this `topic`, or `None` if the runbook has none.
+pub fn section(topic: &str) -> Option<Vec<VNode>> {
+    let mut blocks = blocks(markdown(topic)?);
+    let (_, title) = heading(blocks.next()?)?;
+    Some([VNode::new("h2").text(title)].into_iter().chain(blocks.map(block)).collect())
+}
+
+fn markdown(topic: &str) -> Option<&'static str> {
+    raft_kv_manual::find(RUNBOOK.iter().copied(), topic)
 }
 
 /// The paragraphs, lists, tables and blocks of code.
-fn blocks() -> impl Iterator<Item = &'static str> {
-    let mut rest = RUNBOOK;
+fn blocks(mut rest: &'static str) -> impl Iterator<Item = &'static str> {
     std::iter::from_fn(move || {
         rest = rest.trim_start();
         let code = rest.strip_prefix("```").and_then(|code| code.find("\n```")).unwrap_or(0);
@@ -48,10 +54,6 @@ fn blocks() -> impl Iterator<Item = &'static str> {
 fn heading(block: &str) -> Option<(usize, &str)> {
     let (marks, title) = block.split_once("# ")?;
     marks.bytes().all(|byte| byte == b'#').then_some((marks.len(), title))
-}
-
-fn anchor(title: &str) -> String {
-    title.to_ascii_lowercase().replace('\'', "").replace(' ', "-")
 }
 
 fn block(text: &str) -> VNode {
@@ -106,9 +108,12 @@ fn inline(mut text: &str) -> Vec<VNode> {
         } else if let Some((emphasized, rest)) = enclosed("*") {
             (VNode::new("i").text(emphasized), rest)
         } else if let Some((label, (target, rest))) = linked {
-            match target.split_once('#').unwrap_or((target, "")) {
-                ("", anchor) => (link(anchor, &label), rest),
-                (page, _) => (span(&format!("{label} ({page})")), rest),
+            let (page, anchor) = target.split_once('#').unwrap_or((target, ""));
+            let topic = if anchor.is_empty() { page.trim_end_matches(".md") } else { anchor };
+            if markdown(target).is_some() {
+                (link(topic, &label), rest)
+            } else {
+                (span(&format!("{label} ({page})")), rest)
             }
         } else {
             (span(&marked[..1]), &marked[1..])
@@ -133,9 +138,9 @@ mod tests {
 
     #[test]
     fn every_link_in_the_runbook_and_in_the_advice_leads_to_a_section_without_markdown() {
-        let all = section("runbook").unwrap();
-        let titles = ["Lost quorum", "Lost writes", "Two clusters", "A node is unconfirmed"];
-        let advice = titles.map(|title| advice(&format!("see \"{title}{REFERENCE_END}.")));
+        let all = Vec::from_iter(RUNBOOK.iter().flat_map(|page| section(page.path).unwrap()));
+        let topics = ["lost-quorum", "lost-writes", "two-clusters", "a-node-is-unconfirmed"];
+        let advice = topics.map(|topic| advice(&format!("see {REFERENCE}{topic}.")));
         assert!(advice.iter().all(|it| it.print().contains("href")));
         let html = String::from_iter(all.iter().chain(&advice).map(VNode::print));
         for rest in html.split("href=\"#cluster/runbook/").skip(1) {

@@ -22,7 +22,7 @@ pub(super) fn stopped() -> Status {
 }
 
 pub(super) fn unimplemented() -> Status {
-    Status::unimplemented("raft-kv does not implement this call; see docs/etcd-compatibility.md")
+    Status::unimplemented("raft-kv does not implement this call; see raft-cli manual etcd")
 }
 
 /// The store answered a request with the reply to another kind of request, which is a bug.

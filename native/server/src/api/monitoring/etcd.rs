@@ -1,6 +1,6 @@
 //! The node's measurements under etcd's names and labels, for etcd's alerts and dashboards.
 //!
-//! docs/monitoring.md says where a meaning differs from etcd's.
+//! docs/reference/metrics.md says where a meaning differs from etcd's.
 
 use super::{Labels, Output};
 use crate::api::methods::BLOCKING_CALLS;

@@ -1,0 +1,26 @@
+//! `raft-cli manual`: prints the manual that is built into the program.
+
+use super::error::CliError;
+use super::output::Output;
+use raft_kv_manual::{find, pages};
+use serde_json::{Value, json};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  raft-cli manual                   list the pages
+  raft-cli manual recovery | less   read one
+  raft-cli manual lost-quorum       read the section that an error or a link names";
+
+pub(super) fn run(topic: Option<&str>, output: &Output) -> Result<(), CliError> {
+    let Some(topic) = topic else {
+        let lines = pages().map(|page| format!("{:<24}{}", page.path, page.title()));
+        let list = pages().map(|page| json!({ "topic": page.path, "title": page.title() }));
+        return Ok(output.line(&Value::from_iter(list), &Vec::from_iter(lines).join("\n"))?);
+    };
+    let text = find(pages(), topic).ok_or_else(|| {
+        CliError::usage(format!(
+            "the manual has no topic {topic:?}; raft-cli manual lists its pages"
+        ))
+    })?;
+    Ok(output.line(&json!({ "text": text }), text.trim_end())?)
+}
