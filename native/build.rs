@@ -1,7 +1,11 @@
-//! Embeds the web page in the binaries: the files of `web/dist`, or a placeholder if it is not
-//! built. The server library does not embed it, so that a new page rebuilds only this package.
+//! Embeds the web page in the binaries. The server library does not embed it, so that a new page
+//! rebuilds only this package.
+//!
+//! A page that has been built is used as it is. Otherwise a release build, such as that of
+//! `cargo install --git`, builds one, and any other build gets a placeholder.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
 use std::{env, fs, io};
 
 const PLACEHOLDER: &str = "\
@@ -9,39 +13,93 @@ const PLACEHOLDER: &str = "\
 <html lang=\"en\">
 <meta charset=\"utf-8\">
 <title>raft-kv</title>
-<p>This program was built without its page.
-Run <code>cargo xtask web</code>, then build it again.</p>
+<p>This is a development build without the page. Make a release build, or run
+<code>cargo xtask web</code> in the repository and build the program again.</p>
 </html>
 ";
 
-fn main() -> io::Result<()> {
-    let root = env::var("CARGO_MANIFEST_DIR").map_err(io::Error::other)?;
-    let out = env::var("OUT_DIR").map_err(io::Error::other)?;
-    let (web, out) = (Path::new(&root).join("../web"), Path::new(&out));
-    let dist = web.join("dist");
-    // Cargo reruns the script on every build if the path does not exist.
-    let tracked = if dist.exists() { &dist } else { &web };
-    println!("cargo::rerun-if-changed={}", tracked.display());
+/// If this variable is set, a release build gets the placeholder too.
+const WITHOUT_PAGE: &str = "RAFT_KV_BUILD_WITHOUT_PAGE";
 
-    let mut files = match fs::read_dir(&dist) {
-        Ok(entries) => {
-            entries.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?
+/// The directories of the workspace from which the page is built.
+const SOURCES: [&str; 6] = ["consensus", "core", "docs", "examples/traces", "sim", "web"];
+
+fn main() -> ExitCode {
+    let Err(error) = embed() else { return ExitCode::SUCCESS };
+    error.to_string().lines().for_each(|line| println!("cargo::error={line}"));
+    ExitCode::FAILURE
+}
+
+fn embed() -> io::Result<()> {
+    let (package, out) = (path_in("CARGO_MANIFEST_DIR")?, path_in("OUT_DIR")?);
+    let workspace = Some(package.join("..")).filter(|root| root.join("xtask").exists());
+    // The package for a registry has a copy of the page.
+    let built = workspace.as_ref().map_or(package.join("page"), |root| root.join("web/dist"));
+    let dir = if built.join("index.html").exists() {
+        println!("cargo::rerun-if-changed={}", built.display());
+        built
+    } else {
+        let (root, dir) = (workspace.ok_or_else(no_sources)?, out.join("page"));
+        println!("cargo::rerun-if-env-changed={WITHOUT_PAGE}");
+        if env::var("PROFILE").is_ok_and(|it| it == "release")
+            && env::var_os(WITHOUT_PAGE).is_none()
+        {
+            for source in SOURCES {
+                println!("cargo::rerun-if-changed={}", root.join(source).display());
+            }
+            build_page(&root, &out.join("target"), &dir)?;
+        } else {
+            // Cargo would rerun the script on every build for a path that does not exist.
+            println!("cargo::rerun-if-changed={}", root.join("web").display());
+            let _ = fs::remove_dir_all(&dir);
+            fs::create_dir(&dir)?;
+            fs::write(dir.join("index.html"), PLACEHOLDER)?;
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        Err(error) => return Err(error),
+        dir
     };
+
+    let files = fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path()));
+    let mut files = files.collect::<io::Result<Vec<_>>>()?;
     // raft-kv.html is a copy of all the other files, for use without a server.
     files.retain(|file| file.is_file() && !file.ends_with("raft-kv.html"));
     files.sort();
-    if !files.iter().any(|file| file.ends_with("index.html")) {
-        let index = out.join("index.html");
-        fs::write(&index, PLACEHOLDER)?;
-        files = vec![index];
-    }
     let lines = files.iter().map(|file| {
         let name = file.file_name().unwrap_or_default();
         format!("    ({name:?}, include_bytes!({file:?})),\n")
     });
     let table = lines.collect::<String>();
     fs::write(out.join("page.rs"), format!("static PAGE: &[(&str, &[u8])] = &[\n{table}];\n"))
+}
+
+/// Builds the page of the workspace at `root` into `dir`, and writes nothing else but to `target`.
+fn build_page(root: &Path, target: &Path, dir: &Path) -> io::Result<()> {
+    let mut cargo = Command::new(path_in("CARGO")?);
+    cargo.args(["run", "--locked", "--quiet", "--package=xtask", "--", "web", "--into"]).arg(dir);
+    // The settings of the outer build are for another target.
+    for name in ["CARGO_BUILD_TARGET", "CARGO_ENCODED_RUSTFLAGS", "RUSTC_WORKSPACE_WRAPPER"] {
+        cargo.env_remove(name);
+    }
+    let output = cargo.current_dir(root).env("CARGO_TARGET_DIR", target).output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let log = String::from_utf8_lossy(&output.stderr);
+    eprintln!("{log}");
+    let reason = log.lines().rfind(|line| line.starts_with("error")).unwrap_or("see below");
+    Err(io::Error::other(format!(
+        "cannot build the web page: {}\nto build raft-kv without it, set {WITHOUT_PAGE}=1",
+        reason.trim_start_matches("error: ")
+    )))
+}
+
+fn no_sources() -> io::Error {
+    io::Error::other(
+        "this package has neither the web page nor its sources; install raft-kv from its Git \
+         repository, or package it with `cargo xtask package`",
+    )
+}
+
+fn path_in(variable: &str) -> io::Result<PathBuf> {
+    let value = env::var_os(variable).map(PathBuf::from);
+    value.ok_or_else(|| io::Error::other(format!("{variable} is not set; build this with cargo")))
 }

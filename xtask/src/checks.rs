@@ -55,7 +55,7 @@ variable CI is set. --list prints the names of the steps as a JSON array.
 
   licences        licences, duplicates and sources of the dependencies
   docs            rustdoc without warnings
-  packages        `cargo package` builds each library from its own files
+  packages        `cargo package` builds each crate from its own files
   wasm-lints      clippy for wasm
   macos-lints     clippy for macOS; nothing is linked or run
   fuzz-targets    the fuzz targets compile
@@ -104,7 +104,7 @@ const TEST: &[Step] = &[
 const VERIFY: &[Step] = &[
     Step { name: "licences", run: deny::without_advisories },
     Step { name: "docs", run: docs },
-    Step { name: "packages", run: packages },
+    Step { name: "packages", run: || crate::package::run(&[]) },
     Step { name: "wasm-lints", run: wasm_lints },
     Step { name: "macos-lints", run: macos_lints },
     Step { name: "fuzz-targets", run: check_fuzz_targets },
@@ -213,16 +213,6 @@ fn wasm_pack_test() -> Result {
 
 fn docs() -> Result {
     run::run(cargo(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
-}
-
-/// Packages each member of the workspace that may be published.
-fn packages() -> Result {
-    let metadata = run::workspace_metadata()?;
-    let members = metadata["packages"].as_array().into_iter().flatten();
-    let libraries = members.filter(|package| package["publish"].is_null());
-    let names = libraries.filter_map(|package| package["name"].as_str());
-    let selection = names.map(|name| format!("--package={name}"));
-    run::run(cargo(["package", "--locked", "--allow-dirty"]).args(selection))
 }
 
 /// The fuzz targets are a separate workspace. Type-checking them does not need libFuzzer, so its

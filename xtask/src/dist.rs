@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask dist [--checker]
+usage: cargo xtask dist [--tools]
 
 Builds these files in target/archive, fully optimized:
 
@@ -31,18 +31,21 @@ static. That needs glibc 2.34 or later with its static libraries. The image need
 buildah; without it, run `docker build target/image`. Also needs git, tar, strip,
 and sha256sum or shasum. `cargo xtask compat deploy` installs and runs each file.
 
-With --checker, it builds only the archive of raft-check, which needs no page.
+With --tools, it builds only the archive of raft-check and one of raft-cli,
+raft-cli-VERSION-OS-ARCH.tar.gz, for a workstation that runs no node.
 ";
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub(crate) const BINARIES: [&str; 2] = ["raft-kv", "raft-cli"];
+pub(crate) const BINARIES: [&str; 2] = ["raft-kv", CLIENT];
+
+const CLIENT: &str = "raft-cli";
 
 /// The checker of traces. Its users need no node, so it has an archive of its own.
 const CHECKER: &str = "raft-check";
 
 /// Copied as they are.
-const CONTENTS: [&str; 11] = [
+const CONTENTS: [&str; 12] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -52,12 +55,17 @@ const CONTENTS: [&str; 11] = [
     "README.md",
     "SECURITY.md",
     "deploy",
-    "docs",
+    "docs/*.md",
+    "docs/images",
     "examples",
 ];
 
 /// The contents of the main archive. `native/Cargo.toml` names this directory too.
 const STAGE: &str = "target/stage";
+
+/// The part of it that the Debian package has in /usr/share/doc, in the same layout, so that the
+/// links between the files work. `native/Cargo.toml` names this directory too.
+const DOCUMENTS: &str = "target/stage-doc";
 
 /// The CAs for the image. Debian's directory comes first, because it has no private ones.
 const PUBLIC_CAS: [&str; 2] =
@@ -76,8 +84,10 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     let (stage, out) = (Path::new(STAGE), output_dir()?);
     match arguments {
         [] => {}
-        ["--checker"] => {
+        ["--tools"] => {
+            web::build(web::Profile::Dist)?;
             recreate(&out)?;
+            pack_client(&out)?;
             pack_checker(&out)?;
             return write_checksums(&out);
         }
@@ -138,21 +148,35 @@ fn stage_files(stage: &Path) -> Result {
         run::run(Command::new(&path).arg("man").arg(stage.join("man")).env_clear())?;
         write_completions(&path, binary, &stage.join("completions"))?;
     }
-    // Only tracked files are copied, because an operator may have created keys in deploy/.
-    for file in stdout(Command::new("git").args(["ls-files", "--"]).args(CONTENTS))?.lines() {
-        copy(Path::new(file), &stage.join(file))?;
-    }
-    copy_licences(&["raft-kv", "raft-kv-web"], &stage.join("licenses"))
+    let documents = Path::new(DOCUMENTS);
+    recreate(documents)?;
+    copy_tracked(&CONTENTS, documents)?;
+    copy_licences(&["raft-kv", "raft-kv-web"], &documents.join("licenses"))?;
+    copy_all(documents, stage)
+}
+
+fn pack_client(out: &Path) -> Result {
+    let name = format!("{CLIENT}-{VERSION}-{OS}-{ARCH}");
+    let root = out.join(&name);
+    copy(&build_binary(CLIENT)?, &root.join(CLIENT))?;
+    write_completions(&root.join(CLIENT), CLIENT, &root.join("completions"))?;
+    copy_tracked(&["LICENSE-*"], &root)?;
+    copy_licences(&["raft-kv", "raft-kv-web"], &root.join("licenses"))?;
+    pack(&name, out)
+}
+
+/// Copies the files that match `patterns` into `dir`, at their own paths. Only tracked files are
+/// copied, because an operator may have created keys in deploy/.
+fn copy_tracked(patterns: &[&str], dir: &Path) -> Result {
+    let files = stdout(Command::new("git").args(["ls-files", "--"]).args(patterns))?;
+    files.lines().try_for_each(|file| copy(Path::new(file), &dir.join(file)))
 }
 
 fn pack_checker(out: &Path) -> Result {
     let name = format!("{CHECKER}-{VERSION}-{OS}-{ARCH}");
     let root = out.join(&name);
     copy(&build_binary(CHECKER)?, &root.join(CHECKER))?;
-    let contents = ["docs/traces.md", "docs/hunt.md", "examples/traces", "LICENSE-*"];
-    for file in stdout(Command::new("git").args(["ls-files", "--"]).args(contents))?.lines() {
-        copy(Path::new(file), &root.join(file))?;
-    }
+    copy_tracked(&["docs/learn", "examples/traces", "LICENSE-*"], &root)?;
     copy_licences(&["raft-kv-check"], &root.join("licenses"))?;
     pack(&name, out)
 }

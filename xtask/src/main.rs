@@ -15,6 +15,7 @@ mod host_tests;
 mod injected;
 mod lints;
 mod mutants;
+mod package;
 mod project;
 mod recipes;
 mod release;
@@ -42,6 +43,7 @@ usage: cargo xtask COMMAND
   verify         the long checks: a bounded run of most commands below
   web            build the page into web/dist
   dist           build the binaries, the Debian package and the image into target/archive
+  package        package the crates for a registry into target/package
   site           build the documentation site into target/site
   release        draft a release on GitHub from target/archive
 
@@ -75,6 +77,7 @@ const COMMANDS: &[Command] = &[
     Command { name: "verify", help: checks::VERIFY_HELP, run: checks::verify },
     Command { name: "web", help: web::HELP, run: web::run },
     Command { name: "dist", help: dist::HELP, run: dist::run },
+    Command { name: "package", help: package::HELP, run: package::run },
     Command { name: "site", help: site::HELP, run: site::run },
     Command { name: "release", help: release::HELP, run: release::run },
     Command { name: "chaos", help: chaos::HELP, run: chaos::run },

@@ -1,6 +1,7 @@
 //! The project's address and contacts, which only the workspace's Cargo.toml names.
 
 use crate::run::{self, Result};
+use serde_json::Value;
 
 /// Each field is `None` until the owner has set it.
 pub(crate) struct Project {
@@ -12,12 +13,14 @@ pub(crate) struct Project {
 impl Project {
     pub(crate) fn read() -> Result<Self> {
         let metadata = run::workspace_metadata()?;
-        let field = |name: &str| {
-            let value = metadata["metadata"]["project"][name].as_str()?;
-            (!value.is_empty()).then(|| value.trim_end_matches('/').to_owned())
+        let text = |value: &Value| {
+            let text = value.as_str()?;
+            (!text.is_empty()).then(|| text.trim_end_matches('/').to_owned())
         };
+        let field = |name: &str| text(&metadata["metadata"]["project"][name]);
+        let mut packages = metadata["packages"].as_array().into_iter().flatten();
         Ok(Self {
-            repository: field("repository"),
+            repository: packages.find_map(|package| text(&package["repository"])),
             maintainer: field("maintainer"),
             security_contact: field("security-contact"),
         })

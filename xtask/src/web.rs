@@ -12,7 +12,7 @@ use std::num::NonZeroU64;
 use std::path::Path;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask web [--dist | --budget | --screenshots | --serve [PORT]]
+usage: cargo xtask web [--dist | --into DIR | --budget | --screenshots | --serve [PORT]]
 
 Builds the page into web/dist: static files, each with a gzipped copy. Any web
 server can serve them, and nodes built afterwards embed them. raft-kv.html beside
@@ -20,6 +20,7 @@ them is the whole page as one file, which a browser opens without a server.
 
   cargo xtask web                 build quickly
   cargo xtask web --dist          build it as released, at most 2.3 MB gzipped
+  cargo xtask web --into DIR      the same elsewhere, as a release build of raft-kv does
   cargo xtask web --serve         build quickly, serve at http://localhost:8080/
   cargo xtask web --serve 9000    the same on another port
   cargo xtask web --budget        measure the released page's speed and memory
@@ -60,6 +61,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     match arguments {
         [] => build(Profile::Quick),
         ["--dist"] => build(Profile::Dist),
+        ["--into", dir] => build_into(Profile::Dist, Path::new(dir)).map(drop),
         ["--budget"] => end_to_end(Profile::Dist, &["--ignored", "budget"]),
         ["--screenshots"] => screenshots(),
         ["--serve"] => serve(DEFAULT_PORT),
@@ -72,13 +74,25 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
 
 /// Builds the page into web/dist. With [`Profile::Dist`], fails if the page is too large.
 pub(crate) fn build(profile: Profile) -> Result {
+    let gzipped_bytes = build_into(profile, Path::new(DIST))?;
+    if profile == Profile::Dist && gzipped_bytes > GZIPPED_BYTES_MAX {
+        let limit = GZIPPED_BYTES_MAX / 1000;
+        return Err(format!("the page exceeds its limit of {limit} KB gzipped"));
+    }
+    Ok(())
+}
+
+/// Builds the page into `dir`, and returns its gzipped size in bytes.
+fn build_into(profile: Profile, dir: &Path) -> Result<usize> {
     compile(profile)?;
-    bundle(profile)
+    bundle(profile, dir)
 }
 
 /// The slow part of [`build`], which leaves web/dist untouched.
 fn compile(profile: Profile) -> Result {
-    tools::rust_target(tools::WASM)?;
+    tools::rust_target(tools::WASM).map_err(|error| {
+        format!("Rust's target {} is missing, and rustup cannot add it ({error})", tools::WASM)
+    })?;
     let mut command = match profile {
         Profile::Quick => cargo(["build"]),
         // Link-time optimization applies only if `cdylib` is the sole crate type.
@@ -88,8 +102,8 @@ fn compile(profile: Profile) -> Result {
     run::both(tools::wasm_bindgen, || run::run(command.args(["--profile", profile.name()])))
 }
 
-/// Writes the compiled module, its JavaScript bindings and the static files to web/dist.
-fn bundle(profile: Profile) -> Result {
+/// Writes the compiled module, its JavaScript bindings and the static files to `dir`.
+fn bundle(profile: Profile, dir: &Path) -> Result<usize> {
     let target = run::target_dir()?;
     let bindings = target.join("page");
     let _ = fs::remove_dir_all(&bindings);
@@ -123,14 +137,11 @@ fn bundle(profile: Profile) -> Result {
     let single_file = single_file::build(&files)?;
     let (gzipped_kb, single_kb) = (gzipped_bytes / 1000, single_file.len() / 1000);
     files.insert(SINGLE_FILE.to_owned(), single_file.into_bytes());
-    write_dist(&files)?;
+    write_files(&files, dir)?;
 
-    println!("The page is in {DIST}: {gzipped_kb} KB gzipped, or {single_kb} KB as {SINGLE_FILE}.");
-    if profile == Profile::Dist && gzipped_bytes > GZIPPED_BYTES_MAX {
-        let limit = GZIPPED_BYTES_MAX / 1000;
-        return Err(format!("the page exceeds its limit of {limit} KB gzipped"));
-    }
-    Ok(())
+    let dir = dir.display();
+    println!("The page is in {dir}: {gzipped_kb} KB gzipped, or {single_kb} KB as {SINGLE_FILE}.");
+    Ok(gzipped_bytes)
 }
 
 /// Concatenates the style sheets that index.html links to, so that they load in one request.
@@ -152,10 +163,9 @@ fn bundle_style_sheets() -> Result<(Vec<u8>, Vec<u8>)> {
     Ok((html.into_bytes(), css))
 }
 
-/// Makes web/dist contain exactly `files`. Unchanged files are not rewritten, because the node
+/// Makes `dist` contain exactly `files`. Unchanged files are not rewritten, because the node
 /// binary embeds them and would be rebuilt.
-fn write_dist(files: &BTreeMap<String, Vec<u8>>) -> Result {
-    let dist = Path::new(DIST);
+fn write_files(files: &BTreeMap<String, Vec<u8>>, dist: &Path) -> Result {
     fs::create_dir_all(dist).map_err(file_error(dist))?;
     for name in file_names(dist)? {
         if !files.contains_key(&name) {
