@@ -1,6 +1,6 @@
-//! Tests of the wire and disk formats specified in `docs/formats.md`. Golden files pin the encoding
-//! of every frame, record and file. Invalid input must be rejected without a panic, excessive
-//! memory use or silent data loss.
+//! Tests of the wire and disk formats specified in `docs/design/formats.md`. Golden files pin the
+//! encoding of every frame, record and file. Invalid input must be rejected without a panic,
+//! excessive memory use or silent data loss.
 //!
 //! The golden files are `formats/*.golden`. Changing their bytes changes the format, and requires a
 //! new version byte. To add samples, run:

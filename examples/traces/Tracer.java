@@ -2,7 +2,7 @@ import java.util.ArrayList;
 import java.util.List;
 
 /**
- * Writes the trace of one Raft node. docs/traces.md describes the format.
+ * Writes the trace of one Raft node. docs/learn/traces.md describes the format.
  *
  * <p>Create a Tracer whenever a node starts. Fields are names and values in turn, as in {@code
  * send(2, "RequestVoteReply", "term", 3, "voteGranted", true)}. Give entries as a list of terms.

@@ -1,5 +1,5 @@
 // Traces a Raft that is built on labrpc, as in MIT's 6.5840. The guide "Check your own Raft"
-// (docs/traces.md) describes the output, and how to check it.
+// (docs/learn/traces.md) describes the output, and how to check it.
 //
 // Copy this file next to raft.go, and change three lines there:
 //

@@ -1,4 +1,4 @@
-// Writes the trace of one Raft node. docs/traces.md describes the format.
+// Writes the trace of one Raft node. docs/learn/traces.md describes the format.
 // Copy this file next to your code, and give it your package's name.
 package raft
 

@@ -1,4 +1,4 @@
-"""Writes the trace of one Raft node. docs/traces.md describes the format.
+"""Writes the trace of one Raft node. docs/learn/traces.md describes the format.
 
 Create a Tracer whenever a node starts. Messages are dicts with a "type" and the fields of Figure 2.
 """

@@ -1,4 +1,4 @@
-//! Writes the trace of one Raft node. docs/traces.md describes the format.
+//! Writes the trace of one Raft node. docs/learn/traces.md describes the format.
 //!
 //! Values are printed with `Debug`, which is JSON for numbers, booleans, plain strings and lists
 //! of them. Give entries as a list of terms, and "no vote" as -1.

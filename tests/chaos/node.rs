@@ -24,7 +24,7 @@ pub(crate) const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Bytes at the end of a log segment that are never corrupted. Corruption there cannot be told from
-/// a torn write, so detecting it is not guaranteed (docs/formats.md).
+/// a torn write, so detecting it is not guaranteed (docs/design/formats.md).
 const LOG_END_BYTES: u64 = 256 << 10;
 
 /// The clock drift bound passed to `--lease-reads`. Clocks on one machine do not actually drift.

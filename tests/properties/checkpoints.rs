@@ -4,8 +4,9 @@
 //!
 //! The files are a local or a received snapshot, and the journal files and value files that it
 //! lists. Every block has its checksum in the block that refers to it, so a plain mutation never
-//! reaches a decoder. [`mutate_block`] therefore follows the references that `docs/formats.md`
-//! specifies, and gives a mutated block valid checksums all the way up to the snapshot.
+//! reaches a decoder. [`mutate_block`] therefore follows the references that
+//! `docs/design/formats.md` specifies, and gives a mutated block valid checksums all the way up to
+//! the snapshot.
 
 use crate::commands::{command, time};
 use crate::edit::edit;

@@ -2,7 +2,7 @@
 //! `cargo xtask costs` builds the programs that are measured, and then runs this one.
 //!
 //! Counts can gate a change where times cannot: the noise of a benchmark is larger than most
-//! regressions, and the small ones add up. See "Recorded costs" in docs/performance.md.
+//! regressions, and the small ones add up. See "Recorded costs" in docs/design/testing.md.
 
 mod callgrind;
 mod core_instructions;
@@ -26,7 +26,7 @@ const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/recorded.txt");
 /// The start of that file.
 const HEADER: &str = "\
 # What requests cost. `cargo xtask costs` fails if a count has changed by its margin or more, and
-# `cargo xtask costs --record` writes this file. See \"Recorded costs\" in docs/performance.md.
+# `cargo xtask costs --record` writes this file. See \"Recorded costs\" in docs/design/testing.md.
 ";
 
 /// Counts what requests cost, and compares that with the record

@@ -161,7 +161,7 @@ pub(crate) fn check(comparisons: &[Comparison], record: &str) -> Result<(), Stri
     let any = |verdict| comparisons.iter().any(|comparison| comparison.verdict == verdict);
     if any(Verdict::Risen) {
         Err(format!(
-            "the costs marked RISEN exceed their margin; find the cause as docs/performance.md \
+            "the costs marked RISEN exceed their margin; find the cause as docs/design/testing.md \
              describes under \"Recorded costs\", and remove it. If the change is worth its cost, \
              run `{record}`, and give the reason in the commit message"
         ))

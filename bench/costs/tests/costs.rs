@@ -9,7 +9,7 @@ fn bytes_and_allocations_of_the_storage_are_as_recorded() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&printed));
 }
 
-/// A record can be rewritten, but not beyond what docs/performance.md promises.
+/// A record can be rewritten, but not beyond what docs/design/testing.md promises.
 #[test]
 fn recorded_counts_show_that_everything_is_written_once() {
     const CEILINGS: [(&str, f64); 6] = [

@@ -2,7 +2,7 @@
 //!
 //! This module does no I/O. [`Wal::append`] turns a [`DiskWrite`] into disk operations for the
 //! driver to execute, and [`replay()`] recovers a node's durable state from the bytes on disk. The
-//! simulator therefore tears and corrupts the same bytes as a real disk. `docs/formats.md`
+//! simulator therefore tears and corrupts the same bytes as a real disk. `docs/design/formats.md`
 //! specifies them.
 //!
 //! The log is a sequence of *segments*: fixed-size files that are zero-filled before use and

@@ -1,7 +1,7 @@
 //! The wire protocol between nodes, clients and the web page.
 //!
 //! A [`Frame`] has two encodings. A binary WebSocket message is a version byte followed by
-//! postcard; a text message is JSON. `docs/formats.md` specifies both.
+//! postcard; a text message is JSON. `docs/design/formats.md` specifies both.
 //!
 //! A client sends [`Frame::Hello`], and the node responds with [`Frame::Welcome`] or
 //! [`Frame::Goodbye`]. The client then sends [`Frame::Request`]s, which may be pipelined, and

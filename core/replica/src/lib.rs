@@ -100,7 +100,7 @@
 //!
 //! The core, not the driver, ensures that no message promises more than is on disk. A message is
 //! released only after its term and the vote cast in that term are durable, and an acknowledgement
-//! covers only durable entries. `docs/protocol.md` gives the argument.
+//! covers only durable entries. `docs/design/protocol.md` gives the argument.
 
 #![warn(missing_docs)]
 

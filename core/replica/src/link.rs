@@ -447,5 +447,5 @@ impl Local {
 
 /// The error for a peer that breaks the link's protocol.
 fn violation(what: &str) -> Error {
-    Error::Invalid { reason: format!("{what}; see docs/formats.md") }
+    Error::Invalid { reason: format!("{what}; see raft-cli manual formats") }
 }

@@ -72,7 +72,9 @@ pub mod watch;
 pub use accounts::{Accounts, Unlimited};
 pub use budget::BYTES_PER_UNIT;
 pub use budget::{CancelFlag, ReadError, WorkBudget};
+pub use comparison::COMPARED_BYTES_MAX;
 pub use framing::Framing;
+pub use mvcc::search::SORTED_BYTES_MAX;
 
 use crate::store::auth::Auth;
 use crate::store::claims::Claims;

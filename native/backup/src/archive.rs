@@ -9,8 +9,8 @@
 //! - **Each log has a *timeline* of its own.** A restored cluster starts a new one, and a cluster
 //!   that does not descend from the first is refused.
 //!
-//! [`raft_kv_log::archive`] decides which state belongs to a moment. `docs/formats.md` specifies
-//! the objects. All methods need a tokio runtime.
+//! [`raft_kv_log::archive`] decides which state belongs to a moment. `docs/design/formats.md`
+//! specifies the objects. All methods need a tokio runtime.
 
 mod bucket;
 mod catalog;

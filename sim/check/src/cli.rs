@@ -12,7 +12,7 @@ use std::process::ExitCode;
 const HELP: &str = "\
 Checks the output of any Raft's tests against Figures 2 and 3 of the paper. Prints the first step
 that breaks each rule, and explains why a run makes no progress. Give one file for the whole run, or
-one for each node; `-` is standard input. The guide \"Check your own Raft\" (docs/traces.md)
+one for each node; `-` is standard input. The guide \"Check your own Raft\" (docs/learn/traces.md)
 describes the format. To find a failing run of a Go lab, see `raft-check hunt --help`.
 
   --allow RULE   do not report this rule or remark, such as reset-timer; may be repeated

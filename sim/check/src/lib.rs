@@ -1,9 +1,9 @@
 //! Checks a trace of any Raft implementation against Figures 2 and 3 of the paper, and explains why
 //! a run makes no progress.
 //!
-//! docs/traces.md describes the format. [`Suite::check`] splits a program's output at its tests,
-//! and gives each [`Trace`] a [`Report`]. The report has the steps that break a [`Rule`], and
-//! [`Remark`]s about steps that are safe but keep the cluster from making progress.
+//! docs/learn/traces.md describes the format. [`Suite::check`] splits a program's output at its
+//! tests, and gives each [`Trace`] a [`Report`]. The report has the steps that break a [`Rule`],
+//! and [`Remark`]s about steps that are safe but keep the cluster from making progress.
 //!
 //! ```
 //! use raft_kv_check::{Rule, Run, Suite};

@@ -110,7 +110,7 @@ impl Suite {
     ///
     /// # Errors
     /// If a line of the trace is malformed, if there is no `state` line, or if the trace is over
-    /// one of the limits in docs/traces.md.
+    /// one of the limits in docs/learn/traces.md.
     pub fn check(files: &[(&str, &str)], allowed: &[&str]) -> Result<Self, ParseError> {
         let mut checking = Checking::new(files)?;
         loop {

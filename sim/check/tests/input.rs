@@ -242,7 +242,7 @@ fn random_lines_never_cause_a_panic() {
 
 #[test]
 fn documentation_lists_every_rule_and_remark() {
-    let text = include_str!("../../../docs/traces.md");
+    let text = include_str!("../../../docs/learn/traces.md");
     let causes = Cause::ALL.iter().map(|cause| cause.id());
     for id in Rule::ALL.iter().map(|rule| rule.id()).chain(causes) {
         assert!(text.contains(&format!("`{id}`")), "{id}");

@@ -250,8 +250,8 @@ impl Files {
                 let u64_at = |at: usize| {
                     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
                 };
-                // The layout (docs/formats.md): length, checksum, position and synced position,
-                // then the body from byte 32, padded to a multiple of 8.
+                // The layout (docs/design/formats.md): length, checksum, position and synced
+                // position, then the body from byte 32, padded to a multiple of 8.
                 let length = (u64_at(at) as u32 as usize + 32).next_multiple_of(8);
                 let (position, synced) = (u64_at(at + 8), u64_at(at + 16));
                 records.push(Record { segment: *number, bytes: at..at + length, position, synced });

@@ -1,8 +1,8 @@
 //! The memory of ranges that are sorted by value.
 //!
 //! A sort holds the values that it selects, even if its range returns only their keys. They and the
-//! results before it count against the limit on a reply (docs/formats.md). So a request can be too
-//! large although its reply would fit (seed 138044142).
+//! results before it count against the limit on a reply (docs/design/formats.md). So a request can
+//! be too large although its reply would fit (seed 138044142).
 
 use crate::model::{Model, contains};
 use raft_kv_protocol::api::{

@@ -1,7 +1,7 @@
 //! The header of a backup file. A [snapshot](crate::wal::snapshot), padding and a SHA-256 follow.
 //!
 //! Every later version must keep the magic number and the SHA-256, so that a newer file can be told
-//! from a corrupt one. `docs/formats.md` specifies the bytes.
+//! from a corrupt one. `docs/design/formats.md` specifies the bytes.
 
 use raft_kv_protocol::id::{ClusterId, Index, Revision};
 

@@ -3,7 +3,7 @@
 //! A snapshot is a header, a sequence of length-prefixed *parts* (the metadata, then the store's
 //! logical state), and a checksum. The bytes do not depend on how they are split into
 //! chunks, so [`Encoder`] and [`Decoder`] can stream a large snapshot with bounded work per chunk.
-//! `docs/formats.md` specifies the bytes.
+//! `docs/design/formats.md` specifies the bytes.
 //!
 //! A *whole* snapshot has all values, and is what other nodes and backups get. A node saves its own
 //! state as a *local* snapshot. That has only the store's settings, and in its second part the

@@ -20,7 +20,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// The most bytes of large values that one transaction may compare.
-const COMPARED_BYTES_MAX: usize = REQUEST_BYTES_CEILING;
+pub const COMPARED_BYTES_MAX: usize = REQUEST_BYTES_CEILING;
 
 /// The least that a large value counts for against that, if the outermost transaction names its
 /// key. The limit on a transaction's length bounds the number of those.

@@ -17,7 +17,7 @@ mod hints;
 mod history;
 mod holes;
 mod references;
-mod search;
+pub(super) mod search;
 mod sort;
 
 pub(crate) use hints::PREFETCH_LEN;

@@ -1,4 +1,5 @@
-//! One value file: writing it, and reading a value from it. `docs/formats.md` specifies the bytes.
+//! One value file: writing it, and reading a value from it. `docs/design/formats.md` specifies the
+//! bytes.
 
 use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace};
 use crate::files::{Directory, File, FileEntry, FileKind};

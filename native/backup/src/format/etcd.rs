@@ -1,6 +1,6 @@
 //! etcd's snapshot format: the buckets and records that etcd 3.4 to 3.7 keep in a
-//! [bbolt database](super::bbolt). `docs/formats.md` lists them. In etcd's source, they are defined
-//! in `server/storage/schema`.
+//! [bbolt database](super::bbolt). `docs/design/formats.md` lists them. In etcd's source, they are
+//! defined in `server/storage/schema`.
 
 mod export;
 mod import;

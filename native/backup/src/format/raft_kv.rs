@@ -1,5 +1,5 @@
 //! The backup file format: a header, a [snapshot](raft_kv_log::wal::snapshot), padding and a
-//! SHA-256. `docs/formats.md` specifies the bytes.
+//! SHA-256. `docs/design/formats.md` specifies the bytes.
 
 use super::{
     BLOCK_BYTES, CHECKSUM_BYTES, CHUNK_BYTES, Content, Failure, FormatError, Origin, read_chunks,

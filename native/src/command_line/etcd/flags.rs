@@ -166,7 +166,7 @@ pub(super) static TABLE: &[Row] = &[
     Row {
         flags: "cache-size=",
         treatment: Applied,
-        note: "Only in raft-kv: the memory for caching values. The default is at most 128MiB",
+        note: "Only in raft-kv: the memory for caching values. The default grows with the memory",
     },
     Row {
         flags: "etcd-version=",

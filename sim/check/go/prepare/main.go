@@ -99,7 +99,7 @@ func build(dir, work string) error {
 	position := slices.IndexFunc(lab.Imports, isLabrpc)
 	if position < 0 || lab.Module == nil {
 		return fmt.Errorf("the package in %s does not use labrpc, or has no go.mod; name the "+
-			"directory that has raft.go, or trace your Raft as docs/traces.md describes", dir)
+			"directory that has raft.go, or trace your Raft as docs/learn/traces.md describes", dir)
 	}
 	labrpc, err := list(dir, lab.Imports[position])
 	if err != nil {
@@ -122,7 +122,7 @@ func build(dir, work string) error {
 		"-o", filepath.Join(work, "lab"))
 	if err != nil {
 		return fmt.Errorf("the lab compiles, but not with the simulator; trace it with the kit "+
-			"instead, as docs/traces.md describes:\n%w", err)
+			"instead, as docs/learn/traces.md describes:\n%w", err)
 	}
 	return nil
 }

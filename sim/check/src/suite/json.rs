@@ -1,4 +1,4 @@
-//! The report for scripts, as docs/traces.md describes it.
+//! The report for scripts, as docs/learn/traces.md describes it.
 
 use super::{Run, Suite};
 use crate::parse::ParseError;
@@ -94,7 +94,7 @@ fn failure(trace: &Trace, failure: &Failure) -> Value {
 }
 
 impl ParseError {
-    /// The error as the JSON object that docs/traces.md describes.
+    /// The error as the JSON object that docs/learn/traces.md describes.
     pub fn json(&self) -> Value {
         let (file, line) = self.place.clone().unzip();
         json!({ "verdict": "malformed", "file": file, "line": line, "message": self.message })

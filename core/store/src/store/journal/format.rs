@@ -1,4 +1,4 @@
-//! The format of a journal file, which `docs/formats.md` specifies.
+//! The format of a journal file, which `docs/design/formats.md` specifies.
 //!
 //! A file has three lists, each in as many blocks as it needs: the *records* of versions, the
 //! *rows* of the [tables](super::tables), and the *deaths* of large values. A search of the undo

@@ -1,4 +1,4 @@
-//! What a local snapshot says about its files. `docs/formats.md` specifies the bytes.
+//! What a local snapshot says about its files. `docs/design/formats.md` specifies the bytes.
 
 use crate::files::FileEntry;
 use crate::store::Store;

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 /// The most bytes that the ranges of one request may sort by value.
-const SORTED_BYTES_MAX: usize = 1 << 30;
+pub const SORTED_BYTES_MAX: usize = 1 << 30;
 
 impl Mvcc {
     /// The first change to a key at or after `from`, with the version that it replaced. `newest` is

@@ -12,7 +12,8 @@ usage: raft-check hunt --go DIR [--for DURATION | --seed N] [OPTION]...
 Looks for a failing run of a Raft lab of MIT's 6.5840. Runs the unchanged lab on a simulated clock,
 under partitions, crashes and an unreliable network, and checks each run against Figures 2 and 3 of
 the paper. Shrinks the first run that fails, and saves its trace as hunt-SEED.log in the current
-directory. Needs Go 1.25 or later. The guide \"Check your own Raft\" (docs/traces.md) has more.
+directory. Needs Go 1.25 or later. The guide \"Check your own Raft\" (docs/learn/traces.md) has
+more.
 
   --go DIR              the directory that has raft.go
   --for DURATION        how long to search, such as 90s or 10m [default: 1m]
