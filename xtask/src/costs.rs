@@ -71,10 +71,8 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         run::run(&mut cargo(["build", "--release", "--package", "raft-kv-core-bench"]))?;
         options.extend(["--core".into(), target.join("release/raft-kv-core-bench").into()]);
     }
-    if groups.contains(&"node") {
-        tools::valgrind()?;
-    }
     if groups.contains(&"node") || groups.contains(&"load") {
+        tools::valgrind()?;
         let node = node.map_or_else(|| dist::build_binary("raft-kv"), Ok)?;
         options.extend(["--node".into(), node.into()]);
     }

@@ -2,7 +2,12 @@
 //!
 //! How many requests meet in one batch depends on the machine. These counts therefore have
 //! ceilings, where the others have a margin.
+//!
+//! The driver's share is counted in instructions. Under callgrind the leader is the bottleneck, as
+//! it is whenever that share matters. The share of the CPU time is only printed, because on a few
+//! shared cores it depends on the processor, the clients and the scheduler.
 
+use crate::profiler::Profiler;
 use crate::record::Count;
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt};
@@ -29,11 +34,13 @@ type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 const CLIENTS: usize = 256;
 const CLIENTS_PER_CONNECTION: usize = 16;
 
-/// Each client sends this many requests of each kind, one after another, on keys of its own.
-const REQUESTS_PER_CLIENT: usize = 400;
+/// Each client sends this many requests of each kind, one after another, on keys of its own. It
+/// sends fewer to a leader under callgrind.
+const TIMED_REQUESTS: usize = 400;
+const COUNTED_REQUESTS: usize = 50;
 
-/// A share is the median of this many runs, because one of them may meet other work of the node.
-const RUNS: usize = 3;
+/// Only the driver calls this function.
+const DRIVER_FUNCTION: &str = "Replica>::effects_within";
 
 const VALUE: &[u8] = &[b'v'; 256];
 
@@ -43,25 +50,84 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
 
 const WATCHES: i64 = 1_000;
 
-/// Runs `program` as a cluster of three nodes.
-pub(crate) fn measure(program: &Path) -> std::result::Result<Vec<Count>, String> {
+/// Runs `program` as a cluster of three nodes, and leaves the leader's profiles in `profiles`.
+pub(crate) fn measure(program: &Path, profiles: &Path) -> std::result::Result<Vec<Count>, String> {
+    let others = on_leader(program, Command::new(program), async |leader| {
+        let flushes = leader.flushes_per_second_of_renewals().await?;
+        let sleeps = leader.sleeps_for_watches().await?;
+        leader.print_times().await?;
+        Ok(vec![
+            Count::new("1,000 sessions that renew every 3 s: flushes per second", flushes),
+            Count::new("1,000 watches, created and cancelled: sleeps of a thread", sleeps),
+        ])
+    })?;
+    let mut profiler = Profiler::new(profiles)?;
+    let command = profiler.command(program);
+    let shares = on_leader(program, command, async |leader| leader.shares(&mut profiler).await)?;
+    Ok([shares, others].concat())
+}
+
+/// Starts a cluster whose leader is run by `command`, and does `work` on that.
+fn on_leader(
+    program: &Path,
+    command: Command,
+    work: impl AsyncFnOnce(Leader<'_>) -> Result<Vec<Count>>,
+) -> std::result::Result<Vec<Count>, String> {
     let mut cluster = Cluster::with_size(3, 0);
-    for id in 1..=3 {
-        let mut command = Command::new(program);
+    for (id, mut command) in (1..).zip([command, Command::new(program), Command::new(program)]) {
         command.args(cluster.command(id).get_args());
         // A busy machine must not cause an election, and a state check would add to the leader's
         // other threads.
-        command.args(["--heartbeat-interval=100", "--election-timeout=3000"]);
+        command.args(["--heartbeat-interval=100", "--election-timeout=5000"]);
         command.arg("--state-check-interval=0");
         cluster.start_as(id, command);
     }
     cluster.wait_until_ready();
-    let id = cluster.leader();
-    let pid = cluster.process(id).ok_or("the leader has exited")?.id();
-    let leader = Leader { address: cluster.address(id), pid };
+    cluster.make_leader(1);
+    let pid = cluster.process(1).ok_or("the leader has exited")?.id();
+    let leader = Leader { address: cluster.address(1), pid };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
-    runtime.block_on(leader.measure()).map_err(|error| format!("{error}\n{}", cluster.transcript()))
+    runtime.block_on(work(leader)).map_err(|error| format!("{error}\n{}", cluster.transcript()))
+}
+
+#[derive(Clone, Copy)]
+enum Load {
+    GrpcPuts,
+    Puts,
+    Gets,
+}
+
+const LOADS: [(Load, &str); 3] =
+    [(Load::GrpcPuts, "gRPC puts"), (Load::Puts, "WebSocket puts"), (Load::Gets, "WebSocket gets")];
+
+/// The connections that the clients share, of both kinds.
+struct Connections(Vec<(Channel, Client)>);
+
+impl Connections {
+    /// Has each client send `count` requests.
+    async fn run(&self, load: Load, count: usize) -> Result {
+        let client = async |number: usize| -> Result {
+            let (channel, client) = &self.0[number % self.0.len()];
+            for round in 0..count {
+                let key =
+                    format!("key-{:012}", (round * CLIENTS + number) * 7_919 % (CLIENTS * count));
+                match load {
+                    Load::GrpcPuts => {
+                        let (key, value) = (key.into(), VALUE.into());
+                        let put = PutRequest { key, value, ..PutRequest::default() };
+                        KvClient::new(channel.clone()).put(put).await?;
+                    }
+                    Load::Puts => _ = client.set(key, VALUE.to_vec()).await?,
+                    Load::Gets => {
+                        _ = client.get(key).await?.ok_or("a get has not found its key")?
+                    }
+                }
+            }
+            Ok(())
+        };
+        try_join_all((0..CLIENTS).map(client)).await.map(drop)
+    }
 }
 
 struct Leader<'a> {
@@ -78,57 +144,55 @@ struct Usage {
 }
 
 impl Leader<'_> {
-    async fn measure(&self) -> Result<Vec<Count>> {
-        let flushes = self.flushes_per_second_of_renewals().await?;
-        let sleeps = self.sleeps_for_watches().await?;
-
-        let connections = 0..CLIENTS / CLIENTS_PER_CONNECTION;
-        let channels = try_join_all(connections.clone().map(|_| self.connect())).await?;
-        let clients = connections.map(|_| Client::new(vec![self.address.to_owned()], WAIT_TIMEOUT));
-        let clients = Vec::from_iter(clients);
-        let grpc_put = async |channel: &Channel, key: String| {
-            let put = PutRequest { key: key.into(), value: VALUE.into(), ..PutRequest::default() };
-            Ok(KvClient::new(channel.clone()).put(put).await.map(drop)?)
-        };
-        let put = async |client: &Client, key: String| {
-            Ok(client.set(key, VALUE.to_vec()).await.map(drop)?)
-        };
-        let get = async |client: &Client, key: String| {
-            Ok(client.get(key).await?.map(drop).ok_or("a get has not found its key")?)
-        };
-        let share = |load, percent| Count::new(format!("{load}: driver's % of the CPU"), percent);
-        Ok(vec![
-            share("gRPC puts", self.driver_share(&channels, grpc_put).await?),
-            share("WebSocket puts", self.driver_share(&clients, put).await?),
-            share("WebSocket gets", self.driver_share(&clients, get).await?),
-            Count::new("1,000 sessions that renew every 3 s: flushes per second", flushes),
-            Count::new("1,000 watches, created and cancelled: sleeps of a thread", sleeps),
-        ])
+    /// The driver's percentage of the leader's instructions under each load.
+    async fn shares(&self, profiler: &mut Profiler) -> Result<Vec<Count>> {
+        let (connections, mut counts) = (self.prepare(COUNTED_REQUESTS).await?, Vec::new());
+        for (load, name) in LOADS {
+            profiler.reset(self.pid)?;
+            connections.run(load, COUNTED_REQUESTS).await?;
+            let (mut driver, mut total) = (0.0, 0.0);
+            let threads = profiler.take(self.pid, &name.to_lowercase().replace(' ', "-"))?;
+            for thread in threads.into_values() {
+                total += thread.instructions;
+                if fs::read_to_string(thread.profile)?.contains(DRIVER_FUNCTION) {
+                    driver += thread.instructions;
+                }
+            }
+            if driver == 0.0 {
+                return Err(format!("no thread has called {DRIVER_FUNCTION}").into());
+            }
+            let name = format!("{name}: driver's % of the instructions");
+            counts.push(Count::new(name, 100.0 * driver / total));
+        }
+        Ok(counts)
     }
 
-    /// The driver's percentage of the leader's CPU time while all clients repeat a `request`.
-    async fn driver_share<C>(
-        &self,
-        connections: &[C],
-        request: impl AsyncFn(&C, String) -> Result,
-    ) -> Result<f64> {
-        let client = async |number: usize| -> Result {
-            for round in 0..REQUESTS_PER_CLIENT {
-                let key = (round * CLIENTS + number) * 7_919 % (CLIENTS * REQUESTS_PER_CLIENT);
-                request(&connections[number % connections.len()], format!("key-{key:012}")).await?;
-            }
-            Ok(())
-        };
-        let mut shares = [0.0; RUNS];
-        for share in &mut shares {
+    /// Prints the driver's CPU time under each load.
+    async fn print_times(&self) -> Result {
+        let connections = self.prepare(TIMED_REQUESTS).await?;
+        for (load, name) in LOADS {
             let before = self.usage()?;
-            try_join_all((0..CLIENTS).map(client)).await?;
+            connections.run(load, TIMED_REQUESTS).await?;
             let after = self.usage()?;
             let driver = after.driver_nanoseconds - before.driver_nanoseconds;
-            *share = 100.0 * driver / (after.nanoseconds - before.nanoseconds);
+            let percent = 100.0 * driver / (after.nanoseconds - before.nanoseconds);
+            let micros = driver / 1e3 / (CLIENTS * TIMED_REQUESTS) as f64;
+            println!(
+                "{name}: the driver takes {micros:.1} µs each, {percent:.0} % of the CPU time"
+            );
         }
-        shares.sort_by(f64::total_cmp);
-        Ok(shares[RUNS / 2])
+        Ok(())
+    }
+
+    /// Connects the clients, and creates the keys for `count` requests of each.
+    async fn prepare(&self, count: usize) -> Result<Connections> {
+        let mut connections = Connections(Vec::new());
+        for _ in 0..CLIENTS / CLIENTS_PER_CONNECTION {
+            let client = Client::new(vec![self.address.to_owned()], WAIT_TIMEOUT);
+            connections.0.push((self.connect().await?, client));
+        }
+        connections.run(Load::Puts, count).await?;
+        Ok(connections)
     }
 
     async fn flushes_per_second_of_renewals(&self) -> Result<f64> {

@@ -9,6 +9,7 @@ mod core_instructions;
 mod growth;
 mod load;
 mod node_instructions;
+mod profiler;
 mod record;
 mod storage;
 
@@ -112,7 +113,10 @@ impl Group {
                 prepare_callgrind(arguments)?;
                 node_instructions::measure(&arguments.node, &arguments.profiles)
             }
-            Self::Load => load::measure(&arguments.node),
+            Self::Load => {
+                prepare_callgrind(arguments)?;
+                load::measure(&arguments.node, &arguments.profiles)
+            }
         }
     }
 }

@@ -4,16 +4,15 @@
 //! machine. The node's timers do depend on it: a slow run has more of them per request. Their cost
 //! is therefore measured on the idle node, and subtracted.
 
-use crate::callgrind;
+use crate::profiler::Profiler;
 use crate::record::Count;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use raft_kv_launcher::{Node, Port, WAIT_TIMEOUT, http, member_flags, wait_until};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 use tonic::transport::{Channel, Endpoint};
 
 /// The number of keys. Each phase has one request for each.
@@ -27,11 +26,9 @@ const IDLE_TIME: Duration = Duration::from_secs(5);
 
 /// Runs `program` as a cluster of one node, and leaves the profiles in the directory `profiles`.
 pub(crate) fn measure(program: &Path, profiles: &Path) -> Result<Vec<Count>, String> {
-    #[cfg(target_os = "linux")]
-    callgrind::hide_the_vdso().map_err(|error| format!("cannot prepare for valgrind: {error}"))?;
     let scratch = tempfile::tempdir().map_err(|error| format!("no scratch directory: {error}"))?;
     let port = Port::claim();
-    let mut node = ProfiledNode::start(program, &port.address(), scratch.path(), profiles);
+    let mut node = ProfiledNode::start(program, &port.address(), scratch.path(), profiles)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
     let mut client = runtime.block_on(connect(&port.address()))?;
@@ -54,11 +51,7 @@ pub(crate) fn measure(program: &Path, profiles: &Path) -> Result<Vec<Count>, Str
 /// A node that runs under callgrind.
 struct ProfiledNode {
     process: Node,
-    profiles: PathBuf,
-    /// The option that names the pipes between callgrind and vgdb, which a killed node leaves.
-    pipes_option: String,
-    /// How often callgrind has written profiles. Their names have that number.
-    dumps: usize,
+    profiler: Profiler,
 }
 
 /// What a node has executed in some time.
@@ -85,11 +78,15 @@ impl Phase {
 
 impl ProfiledNode {
     /// Starts the node with its files in `scratch`, and waits until it is ready.
-    fn start(program: &Path, address: &str, scratch: &Path, profiles: &Path) -> Self {
-        let mut command = callgrind::command(&profiles.join("node"));
-        let pipes_option = format!("--vgdb-prefix={}", scratch.join("vgdb").display());
-        command.arg(&pipes_option).arg("--separate-threads=yes");
-        command.arg(program).args(member_flags(1, address, &scratch.join("data")));
+    fn start(
+        program: &Path,
+        address: &str,
+        scratch: &Path,
+        profiles: &Path,
+    ) -> Result<Self, String> {
+        let profiler = Profiler::new(profiles)?;
+        let mut command = profiler.command(program);
+        command.args(member_flags(1, address, &scratch.join("data")));
         // A check of the state would fall into a phase that depends on the speed of the machine.
         command.args(["--state-check-interval", "0"]);
         // Fewer heartbeats leave less to subtract, and no request times out on a busy machine.
@@ -102,7 +99,7 @@ impl ProfiledNode {
             let response = http::send(address, "GET /readyz", "", &[], WAIT_TIMEOUT);
             response.is_ok_and(|response| response.status() == 200)
         });
-        Self { process, profiles: profiles.to_owned(), pipes_option, dumps: 0 }
+        Ok(Self { process, profiler })
     }
 
     /// Counts what the node executes during `work`, and gives each thread's profile this `name`.
@@ -111,36 +108,16 @@ impl ProfiledNode {
         name: &str,
         work: impl FnOnce() -> Result<(), String>,
     ) -> Result<Phase, String> {
-        self.tell_callgrind("zero")?;
+        let pid = self.process.pid().as_raw_nonzero().get().cast_unsigned();
+        self.profiler.reset(pid)?;
         let start = Instant::now();
         let log =
             |error| format!("{error}; the node printed {:#?}", self.process.diagnostics.all());
         work().map_err(log)?;
         let duration = start.elapsed();
-        self.tell_callgrind("dump")?;
-
-        self.dumps += 1;
-        let dump_prefix = format!("node.{}-", self.dumps);
-        let failed = |error| format!("cannot access {}: {error}", self.profiles.display());
-        let mut threads = BTreeMap::new();
-        for entry in fs::read_dir(&self.profiles).map_err(failed)? {
-            let file_name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
-            let Some(thread) = file_name.strip_prefix(&dump_prefix) else { continue };
-            let profile = self.profiles.join(format!("{name}-thread-{thread}"));
-            fs::rename(self.profiles.join(&file_name), &profile).map_err(failed)?;
-            threads.insert(thread.to_owned(), callgrind::instructions(&profile)?);
-        }
+        let threads = self.profiler.take(pid, name)?.into_iter();
+        let threads = threads.map(|(name, thread)| (name, thread.instructions)).collect();
         Ok(Phase { threads, duration })
-    }
-
-    /// Returns once callgrind has executed `instruction`.
-    fn tell_callgrind(&self, instruction: &str) -> Result<(), String> {
-        let mut command = Command::new("vgdb");
-        command.arg(format!("--pid={}", self.process.pid().as_raw_nonzero()));
-        command.arg(&self.pipes_option);
-        // Waits for the node's next timer instead of waking it, which would need ptrace.
-        command.args(["--max-invoke-ms=0", instruction]);
-        callgrind::output(&mut command).map(drop)
     }
 }
 
