@@ -41,8 +41,8 @@ jobs:
           path: target/archive
           if-no-files-found: error
 
-  # Students need only the checker, and many of them use macOS.
-  checker:
+  # raft-cli and raft-check for macOS. This job has not been run, nor has any other build for macOS.
+  tools:
     needs: check
     strategy:
       matrix:
@@ -51,9 +51,11 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
-        with: { go-version: stable, cache: false }
+        with: { go-version: 1.26.3, cache: false }
       - run: cargo xtask test hunt
-      - run: cargo xtask dist --checker
+      # raft-cli embeds the page.
+      - run: rustup target add wasm32-unknown-unknown
+      - run: cargo xtask dist --tools
       - uses: actions/upload-artifact@v4
         with:
           name: macos-${{ runner.arch }}
@@ -61,7 +63,7 @@ jobs:
           if-no-files-found: error
 
   release:
-    needs: [test, verify, artifacts, checker]
+    needs: [test, verify, artifacts, tools]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
