@@ -7,7 +7,7 @@ ETCDUTL       for the end-to-end tests, which also need ETCD, ETCDCTL, curl, ipr
               root or unprivileged user namespaces
 See stores.py for the other variables. go/expected.toml lists the tests that do not pass.
 """
-import argparse, collections, json, os, queue, re, shlex, shutil, signal, subprocess, sys, tempfile
+import argparse, collections, gzip, json, os, queue, re, shlex, shutil, signal, subprocess, sys, tempfile
 import time, tomllib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -19,6 +19,8 @@ ADAPTER = Path(__file__).resolve().parent / "go"
 ROOT = Path(os.environ.get("GO_PACKAGES", ADAPTER.parents[2] / "target/tools/go-packages")).resolve()
 SOURCES, BUILD = ROOT / "usr/share/gocode/src", ROOT / "build"
 ETCD, STORAGE = "go.etcd.io/etcd/tests/integration", "k8s.io/apiserver/pkg/storage"
+# The adapter and expected.toml are written for these versions of Debian's source packages.
+VERSIONS = {"golang-etcd-server-dev": "3.5.30", "golang-k8s-apiserver-dev": "0.36.4"}
 SUITES = {
     "kubernetes/etcd3": f"{STORAGE}/etcd3",
     "kubernetes/cacher": f"{STORAGE}/cacher",
@@ -50,6 +52,21 @@ def without_functions(source, names):
     return IMPORT.sub(lambda it: "" if (it[1] or it[2]) in old - new else it[0], rest)
 
 
+def check_versions():
+    """Exits unless the unpacked sources have the versions for which the adapter is written."""
+    for package, wanted in VERSIONS.items():
+        changelog = ROOT / "usr/share/doc" / package / "changelog.Debian.gz"
+        found = "missing"
+        if changelog.exists():
+            # It begins with "SOURCE (EPOCH:VERSION+SUFFIX-REVISION)".
+            found = re.match(r"\S+ \((?:\d+:)?([^-+)]+)", gzip.decompress(changelog.read_bytes())
+                             .decode(errors="replace"))[1]
+        if found != wanted:
+            sys.exit(f"the adapter needs {package} {wanted}, but in {ROOT} it is {found}; delete "
+                     "that directory, and run `cargo xtask compat` with the DEBIAN_MIRROR of "
+                     ".github/workflows/verify.yml")
+
+
 def write_overlay():
     """Returns a file for `go build -overlay` that adds our adapter. The packages stay unchanged."""
     files = {SOURCES / "raft-kv.test/process" / name: ADAPTER / name for name in ("process.go", "proxy.go")}
@@ -79,6 +96,7 @@ def binary(suite):
 
 def build(suites):
     """Compiles the suites if necessary, and returns the names of their tests."""
+    check_versions()
     print(f"Compiling {', '.join(suites)}; the first time takes several minutes")
     env = {name: value for name, value in os.environ.items() if not name.startswith("GO")}
     env |= {"GO111MODULE": "off", "GOPATH": SOURCES.parent, "GOCACHE": BUILD / "cache", "CGO_ENABLED": "0"}

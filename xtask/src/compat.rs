@@ -41,7 +41,8 @@ installed if possible, or the step says what to install.
                             apt, or else from Debian unstable
   GO_PACKAGES               Go and the tests' sources, from Debian unstable
   DEBIAN_MIRROR,            where Debian unstable is, and the keys that sign it
-  DEBIAN_KEYRING            (default: those of the system)
+  DEBIAN_KEYRING            (default: those of the system); the workflow Verify
+                            names a snapshot that has the right versions
   KUBE_APISERVER,           installed into target/tools with micromamba
   KUBE_CONTROLLER_MANAGER,
   KUBE_SCHEDULER, KUBELET,
@@ -162,7 +163,7 @@ fn archive() -> Result {
         ("MINIO", tools::minio()?),
         ("AGE", tools::age("AGE", "age")?),
         ("AGE_KEYGEN", tools::age("AGE_KEYGEN", "age-keygen")?),
-        ("ZSTD", tools::from_conda("ZSTD", "zstd", "zstd")?),
+        ("ZSTD", tools::zstd()?),
         ("OPENSSL", tools::openssl()?),
         ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
     ];
@@ -201,21 +202,20 @@ fn patroni() -> Result {
 }
 
 fn examples() -> Result {
+    // The examples leave the versions of their library's dependencies open.
+    tools::python_with("tests/compat/requirements.txt")?;
     let python = tools::python_with("examples/python/requirements.txt")?;
     run::run(script(&python, "on_cluster.py")?.arg("examples"))
 }
 
 fn deploy() -> Result {
-    let programs = [
-        ("COMPOSE", tools::from_conda("COMPOSE", "docker-compose", "docker-compose")?),
-        ("ETCDCTL", tools::etcdctl()?),
-    ];
+    let programs = [("COMPOSE", tools::compose()?), ("ETCDCTL", tools::etcdctl()?)];
     with_artifacts(&tools::python()?, "deploy.py", programs)
 }
 
 fn chart() -> Result {
     let programs = [
-        ("HELM", tools::from_conda("HELM", "helm", "kubernetes-helm")?),
+        ("HELM", tools::helm()?),
         ("OPENSSL", tools::openssl()?),
         ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
         (
@@ -225,9 +225,9 @@ fn chart() -> Result {
         ("KUBE_SCHEDULER", tools::kubernetes("KUBE_SCHEDULER", "kube-scheduler")?),
         ("KUBE_PROXY", tools::kubernetes("KUBE_PROXY", "kube-proxy")?),
         ("KUBELET", tools::kubernetes("KUBELET", "kubelet")?),
-        ("COREDNS", tools::from_conda("COREDNS", "coredns", "coredns")?),
+        ("COREDNS", tools::coredns()?),
         ("CONTAINER_PACKAGES", tools::container_packages()?),
-        ("KUBECTL", tools::from_conda("KUBECTL", "kubectl", "kubernetes-client")?),
+        ("KUBECTL", tools::kubectl()?),
         ("PROMTOOL", tools::prometheus("PROMTOOL", "promtool")?),
     ];
     tools::nftables()?;

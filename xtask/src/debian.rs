@@ -32,6 +32,7 @@ impl Release {
                Dir::Etc {{ sourcelist "{0}/sources.list"; sourceparts "/dev/null"; }};
                Dir::Etc {{ preferences "/dev/null"; preferencesparts "/dev/null"; }};
                APT::Default-Release "sid";
+               Acquire::Retries "5";
                // A snapshot of the archive has an expired index.
                Acquire::Check-Valid-Until "{1}";
                #clear APT::Update;

@@ -30,7 +30,16 @@ const JAVASCRIPT_LINTERS: [&str; 5] = [
     "typescript@7.1.2",
     "@types/node@26.6.13",
 ];
-const KUBERNETES_VERSION: &str = "1.34";
+const KUBERNETES_VERSION: &str = "1.34.3";
+/// The version from which kubeadm upgrades a cluster.
+const OLD_KUBERNETES_VERSION: &str = "1.33.4";
+const AGE_PACKAGE: &str = "age=1.3.1";
+const COMPOSE_PACKAGE: &str = "docker-compose=5.5.1";
+const COREDNS_PACKAGE: &str = "coredns=1.8.4";
+const HELM_PACKAGE: &str = "kubernetes-helm=4.2.0";
+const MINIO_PACKAGE: &str = "minio-server=2025.01.20.14.49.07";
+const NGINX_PACKAGE: &str = "nginx=1.31.1";
+const ZSTD_PACKAGE: &str = "zstd=1.5.7";
 /// Older versions answer some calls differently, and Kubernetes does not trust their watches.
 const ETCD_VERSION_MIN: [u32; 3] = [3, 5, 13];
 
@@ -395,14 +404,48 @@ pub(crate) fn kubernetes(variable: &str, name: &str) -> Result<PathBuf> {
     from_conda(variable, name, &format!("kubernetes-server={KUBERNETES_VERSION}"))
 }
 
+/// Returns a directory with the server programs of the previous minor version of Kubernetes.
+pub(crate) fn old_kubernetes() -> Result<PathBuf> {
+    if let Some(dir) = env::var_os("OLD_KUBERNETES") {
+        return Ok(dir.into());
+    }
+    let package = format!("kubernetes-server={OLD_KUBERNETES_VERSION}");
+    install_from_conda("kubeadm", &package)?.ok_or_else(|| {
+        format!(
+            "Kubernetes {OLD_KUBERNETES_VERSION} is missing; install micromamba, or name a \
+             directory with its server programs in OLD_KUBERNETES"
+        )
+    })
+}
+
+pub(crate) fn kubectl() -> Result<PathBuf> {
+    from_conda("KUBECTL", "kubectl", &format!("kubernetes-client={KUBERNETES_VERSION}"))
+}
+
+pub(crate) fn helm() -> Result<PathBuf> {
+    from_conda("HELM", "helm", HELM_PACKAGE)
+}
+
+pub(crate) fn coredns() -> Result<PathBuf> {
+    from_conda("COREDNS", "coredns", COREDNS_PACKAGE)
+}
+
+pub(crate) fn compose() -> Result<PathBuf> {
+    from_conda("COMPOSE", "docker-compose", COMPOSE_PACKAGE)
+}
+
+pub(crate) fn zstd() -> Result<PathBuf> {
+    from_conda("ZSTD", "zstd", ZSTD_PACKAGE)
+}
+
 /// An S3 server.
 pub(crate) fn minio() -> Result<PathBuf> {
-    from_conda("MINIO", "minio", "minio-server")
+    from_conda("MINIO", "minio", MINIO_PACKAGE)
 }
 
 /// Finds a program of the encryption tool age, or installs them into target/tools with micromamba.
 pub(crate) fn age(variable: &str, name: &str) -> Result<PathBuf> {
-    from_conda(variable, name, "age")
+    from_conda(variable, name, AGE_PACKAGE)
 }
 
 /// Finds nginx, or installs it from the system's packages, or else with micromamba.
@@ -415,17 +458,28 @@ pub(crate) fn nginx() -> Result<PathBuf> {
             return Ok(debians.into());
         }
     }
-    from_conda("NGINX", "nginx", "nginx")
+    from_conda("NGINX", "nginx", NGINX_PACKAGE)
 }
 
 /// Finds a program, or installs it into target/tools from a `package` of conda-forge.
 pub(crate) fn from_conda(variable: &str, name: &str, package: &str) -> Result<PathBuf> {
-    let dir = run::target_dir()?.join("tools").join(package.replace('=', "-"));
-    let dir = path::absolute(&dir).map_err(run::file_error(&dir))?;
-    let installed = dir.join("bin").join(name);
     if let Some(found) = find(variable, name)? {
         return Ok(found);
     }
+    install_from_conda(name, package)?.map(|bin| bin.join(name)).ok_or_else(|| {
+        format!(
+            "{name} is missing; install micromamba, or install {package} and put {name} on PATH or \
+             name it in {variable}"
+        )
+    })
+}
+
+/// Returns the directory in target/tools that has the program `name` of a `package` of conda-forge.
+/// Installs the package if necessary, and returns `None` if there is no micromamba for that.
+fn install_from_conda(name: &str, package: &str) -> Result<Option<PathBuf>> {
+    let dir = run::target_dir()?.join("tools").join(package.replace('=', "-"));
+    let dir = path::absolute(&dir).map_err(run::file_error(&dir))?;
+    let installed = dir.join("bin").join(name);
     if !installed.exists() && on_path(Path::new("micromamba")).is_some() {
         println!("Installing {package} into {}", dir.display());
         run::run(
@@ -435,12 +489,7 @@ pub(crate) fn from_conda(variable: &str, name: &str, package: &str) -> Result<Pa
                 .arg(package),
         )?;
     }
-    installed.exists().then_some(installed).ok_or_else(|| {
-        format!(
-            "{name} is missing; install micromamba, or install {package} and put {name} on PATH or \
-             name it in {variable}"
-        )
-    })
+    Ok(installed.exists().then(|| dir.join("bin")))
 }
 
 pub(crate) fn openssl() -> Result<PathBuf> {
