@@ -4,45 +4,46 @@ Programs: KUBELET, KUBE_PROXY, KUBE_SCHEDULER, KUBE_CONTROLLER_MANAGER and CORED
 and a C compiler. CONTAINER_PACKAGES names the directory with Debian's containerd, runc and CNI
 plugins (default: /).
 """
-import hashlib, json, os, socket
+import hashlib, json, os, platform, shutil, socket
 from pathlib import Path
 from containers import SECONDS, artifact, directory
 from stores import output, program, until
 
 ADDRESS, POD_NETWORK, WORKER = "10.99.0.1", "10.98.0.0/16", "worker"
 PAUSE_IMAGE = "localhost/pause:1"
+ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine())
 # Nothing provisions volumes, and none is used twice.
 VOLUMES = 40
 PACKAGES = Path(os.environ.get("CONTAINER_PACKAGES", "/")).resolve()
+KUBELET_SETTINGS = {
+    "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
+    "resolvConf": "", "volumePluginDir": "/var/lib/kubelet/volume-plugins",
+    "featureGates": {"KubeletInUserNamespace": True}, "makeIPTablesUtilChains": False,
+    # The machine's swap, cgroup version and free space must not matter.
+    "failSwapOn": False, "failCgroupV1": False, "localStorageCapacityIsolation": False,
+    "imageGCHighThresholdPercent": 100, "evictionHard": {"memory.available": "0%"},
+}
+# kubeadm's health check runs it with a flag, and waits for it to exit.
+PAUSE = "#include <unistd.h>\nint main(int count, char **flags) { if (count == 1) pause(); }\n"
 
 
-class Worker:
-    def __init__(self, cluster, namespace):
-        """Starts everything, including the API server. Names resolve as in a pod of `namespace`."""
-        self.cluster, self.run = cluster, cluster.run
+class Machine:
+    """A machine with an address, and with containerd."""
+
+    def __init__(self, run):
+        self.run = run
         socket.sethostname(WORKER)
         for command in ("link add eth0 type bridge", f"address add {ADDRESS}/24 dev eth0",
                         "link set eth0 up", "route add default dev eth0"):
             output("ip", *command.split())
-        search = f"{namespace}.svc.cluster.local svc.cluster.local cluster.local"
-        Path("/etc/resolv.conf").write_text(
-            f"nameserver {ADDRESS}\nsearch {search}\noptions ndots:5\n")
-        cluster.start("5m", "1h", flags=["--kubelet-preferred-address-types=InternalIP"])
-        cluster.write_kubeconfig()
         self.start_containerd()
-        self.start_kubelet()
-        self.start_services()
-        until("a ready worker", self.is_ready, SECONDS)
-        for number in range(VOLUMES):
-            self.create_volume(f"disk-{number}")
+        output("cc", "-static", "-o", run.dir / "pause", self.write("pause.c", PAUSE))
+        self.build_image(PAUSE_IMAGE, run.dir / "pause")
+        self.ctr("images", "import", artifact("*-image-*.tar"))
 
     def write(self, name, content):
         (self.run.dir / name).write_text(content if type(content) is str else json.dumps(content))
         return self.run.dir / name
-
-    def start(self, name, *flags):
-        path = program(name.upper().replace("-", "_"), name)
-        self.run.spawn(name, path, "--kubeconfig=kubeconfig", *flags)
 
     def ctr(self, *args):
         return output(PACKAGES / "usr/bin/ctr", "--namespace=k8s.io", *args, timeout=SECONDS)
@@ -66,39 +67,55 @@ class Worker:
         self.run.spawn("containerd", PACKAGES / "usr/bin/containerd", "--config", config,
                        env={"PATH": path})
         until("containerd", lambda: self.ctr("version"), SECONDS)
-        for image in self.build_pause_image(), artifact("*-image-*.tar"):
-            self.ctr("images", "import", image)
 
-    def build_pause_image(self):
-        """The image of the idle process that holds a pod's namespaces."""
-        folder = directory(self.run.dir / "pause")
-        source = self.write("pause.c", "#include <unistd.h>\nint main(void) { pause(); }\n")
-        output("cc", "-static", "-o", folder / "pause", source)
-        output("tar", "-cf", "layer.tar", "--remove-files", "pause", cwd=folder)
+    def build_image(self, name, executable, libraries=()):
+        """Gives containerd an image that runs one program."""
+        folder = directory(self.run.dir / "new-image")
+        root = directory(folder / "root")
+        shutil.copy(executable, directory(root / "bin"))
+        for library in libraries:
+            output("cp", "--dereference", "--parents", library, root)
+        output("tar", "-cf", "layer.tar", "-C", root, ".", cwd=folder)
         digest = hashlib.sha256((folder / "layer.tar").read_bytes()).hexdigest()
-        system, architecture = self.cluster.call("GET", "/version")["platform"].split("/")
-        self.write("pause/config.json", {
-            "os": system, "architecture": architecture, "config": {"Entrypoint": ["/pause"]},
+        self.write("new-image/config.json", {
+            "os": "linux", "architecture": ARCHITECTURE,
+            "config": {"Entrypoint": [f"/bin/{Path(executable).name}"], "Env": ["PATH=/bin"]},
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]}})
-        self.write("pause/manifest.json",
-                   [{"Config": "config.json", "RepoTags": [PAUSE_IMAGE], "Layers": ["layer.tar"]}])
-        output("tar", "-cf", "../pause.tar", *os.listdir(folder), cwd=folder)
-        return self.run.dir / "pause.tar"
+        self.write("new-image/manifest.json",
+                   [{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}])
+        output("tar", "-cf", "image.tar", "manifest.json", "config.json", "layer.tar", cwd=folder)
+        self.ctr("images", "import", folder / "image.tar")
+        shutil.rmtree(folder)
+
+
+class Worker(Machine):
+    def __init__(self, cluster, namespace):
+        """Starts everything, including the API server. Names resolve as in a pod of `namespace`."""
+        super().__init__(cluster.run)
+        self.cluster = cluster
+        search = f"{namespace}.svc.cluster.local svc.cluster.local cluster.local"
+        Path("/etc/resolv.conf").write_text(
+            f"nameserver {ADDRESS}\nsearch {search}\noptions ndots:5\n")
+        cluster.start("5m", "1h", flags=["--kubelet-preferred-address-types=InternalIP"])
+        cluster.write_kubeconfig()
+        self.start_kubelet()
+        self.start_services()
+        until("a ready worker", self.is_ready, SECONDS)
+        for number in range(VOLUMES):
+            self.create_volume(f"disk-{number}")
+
+    def start(self, name, *flags):
+        path = program(name.upper().replace("-", "_"), name)
+        self.run.spawn(name, path, "--kubeconfig=kubeconfig", *flags)
 
     def start_kubelet(self):
         config = self.write("kubelet.json", {
-            "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
-            "clusterDNS": [ADDRESS], "clusterDomain": "cluster.local", "resolvConf": "",
-            "volumePluginDir": str(self.run.dir / "plugins"),
+            **KUBELET_SETTINGS, "clusterDNS": [ADDRESS], "clusterDomain": "cluster.local",
             # How soon a pod sees a changed Secret.
             "syncFrequency": "10s",
             # Nothing outside the sandbox can reach its port.
             "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
             "authorization": {"mode": "AlwaysAllow"},
-            "featureGates": {"KubeletInUserNamespace": True}, "makeIPTablesUtilChains": False,
-            # The machine's swap, cgroup version and free space must not matter.
-            "failSwapOn": False, "failCgroupV1": False, "localStorageCapacityIsolation": False,
-            "imageGCHighThresholdPercent": 100, "evictionHard": {"memory.available": "0%"},
         })
         self.start("kubelet", f"--config={config}", f"--node-ip={ADDRESS}")
 

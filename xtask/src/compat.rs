@@ -31,6 +31,8 @@ first step that fails.
   deploy       builds the artifacts of `cargo xtask dist`, installs and runs
                each, with the systemd units and the Compose file; needs root
   chart        the Helm chart and the image under a real kubelet; needs root
+  kubeadm      the commands of docs/kubeadm.md under a real kubelet, with an
+               upgrade of Kubernetes and a rollback; needs root
   monitoring   Prometheus, with the dashboard and alerts of deploy/monitoring,
                and with etcd's metrics
 
@@ -47,6 +49,8 @@ installed if possible, or the step says what to install.
   KUBE_CONTROLLER_MANAGER,
   KUBE_SCHEDULER, KUBELET,
   KUBE_PROXY, COREDNS
+  OLD_KUBERNETES            a directory with the server programs of the
+                            previous minor version, likewise
   CONTAINER_PACKAGES        containerd, runc and the CNI plugins; unpacked
                             into target/tools from apt
   KUBECTL, KUBEADM, HELM,   kubectl, kubeadm, helm and docker-compose, likewise
@@ -77,7 +81,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 16] = [
+    let steps: [Step<&dyn Fn() -> Result>; 17] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "lag", run: &lag },
         Step { name: "etcdctl", run: &etcdctl },
@@ -93,6 +97,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         Step { name: "examples", run: &examples },
         Step { name: "deploy", run: &deploy },
         Step { name: "chart", run: &chart },
+        Step { name: "kubeadm", run: &kubeadm },
         Step { name: "monitoring", run: &monitoring },
     ];
     run_steps(&steps, &selected)
@@ -232,6 +237,20 @@ fn chart() -> Result {
     ];
     tools::nftables()?;
     with_artifacts(&tools::python_with("tests/compat/requirements.txt")?, "chart.py", programs)
+}
+
+fn kubeadm() -> Result {
+    tools::pgrep()?;
+    let programs = [
+        ("KUBEADM", tools::kubernetes("KUBEADM", "kubeadm")?),
+        ("OLD_KUBERNETES", tools::old_kubernetes()?),
+        ("KUBECTL", tools::kubectl()?),
+        ("CONTAINER_PACKAGES", tools::container_packages()?),
+        ("ETCD", tools::etcd()?),
+        ("ETCDCTL", tools::etcdctl()?),
+        ("ETCDUTL", tools::etcdutl()?),
+    ];
+    with_artifacts(&tools::python()?, "kubeadm_upgrade.py", programs)
 }
 
 /// Builds the release's artifacts, and runs a script that installs them.

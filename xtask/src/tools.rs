@@ -377,6 +377,11 @@ pub(crate) fn nftables() -> Result {
     if on_path(Path::new("nft")).is_some() { Ok(()) } else { apt_install(&["nftables"]) }
 }
 
+/// pgrep, with which docs/kubeadm.md waits for a static pod to stop.
+pub(crate) fn pgrep() -> Result {
+    if on_path(Path::new("pgrep")).is_some() { Ok(()) } else { apt_install(&["procps"]) }
+}
+
 /// Finds a program of Prometheus, or unpacks its Debian package into target/tools.
 pub(crate) fn prometheus(variable: &str, name: &str) -> Result<PathBuf> {
     if let Some(found) = find(variable, name)? {
