@@ -9,7 +9,7 @@
 name: raft-kv
 
 x-image: &image
-  image: raft-kv:0.4.0
+  image: raft-kv:0.5.0
   pull_policy: never
   read_only: true
   security_opt: ["no-new-privileges:true"]
