@@ -21,6 +21,7 @@ ONE_WORKER = {"antiAffinity: required": "antiAffinity: preferred",
               "cpu: 500m\n    memory: 2Gi": "cpu: 100m\n    memory: 256Mi"}
 # The Service picks a node for each connection. With this many, every node very likely has one.
 CONNECTIONS = 25
+USER_FIELDS = "runAsUser", "runAsGroup", "fsGroup"
 
 
 class Pod:
@@ -160,7 +161,10 @@ class Chart:
             self.sh(f"helm lint --strict --kube-version 1.34.0 {CHART} --set {values}")
         for values, reason in [("replicas=2", "minimum"), ("tls.nodeSecret=a", "belong together"),
                                ("restore.url=s3://a/b", "the same moment"), ("restore.time=10m", "pattern"),
-                               ("replicas=6", "maximum")]:
+                               ("replicas=6", "maximum"), ("userId=0", "minimum"),
+                               ("userId=root", "userId"), ("podLabels.a=1", "string"),
+                               ("extraVolumeMounts[0].name=a", "mountPath"),
+                               (r"'podLabels.app\.kubernetes\.io/name=a'", "selects its pods")]:
             assert reason in self.fails(f"helm template --kube-version 1.34.0 {CHART} --set {values}"), values
 
     def check_restore_sets_later_replicas_aside_and_states_no_intent(self):
@@ -175,6 +179,42 @@ class Chart:
         apply = f"helm template {CHART} | sed 's/Escalation: false/Escalation: %s/' | kubectl apply --dry-run=server -f -"
         self.sh(apply % "false")
         assert "PodSecurity" in self.fails(apply % "true")
+
+    def rendered_pods(self, flags):
+        """{component: pod} for the pods and pod templates of a running and of a stopped cluster."""
+        pods = {}
+        for state in ("archiver.url=s3://a/b", "maintenance=true",
+                      "restore.url=s3://a/b,restore.revision=7"):
+            listed = self.sh(f"""helm template {CHART} --set {state} {flags} |
+                kubectl apply --dry-run=server --output=json -f -""")
+            for item in json.loads(listed)["items"]:
+                spec = item.get("spec", {})
+                template = spec.get("jobTemplate", item).get("spec", {}).get("template")
+                if pod := item if item["kind"] == "Pod" else template:
+                    pods[pod["metadata"]["labels"]["app.kubernetes.io/component"]] = pod
+        same(sorted(pods), ["archiver", "init", "maintenance", "members", "node", "restore"])
+        return pods.values()
+
+    def assert_customized(self, pod):
+        """Checks that a pod has the values of the README's example."""
+        metadata, spec = pod["metadata"], pod["spec"]
+        same(metadata["labels"]["team"], "storage")
+        same(metadata["annotations"]["example.com/owner"], "storage@example.com")
+        same([spec["securityContext"][it] for it in USER_FIELDS], [20000] * 3)
+        assert {"name": "scratch", "emptyDir": {}} in spec["volumes"]
+        for container in spec["containers"]:
+            assert {"name": "TMPDIR", "value": "/scratch"} in container["env"]
+            assert {"name": "scratch", "mountPath": "/scratch"} in container["volumeMounts"]
+
+    def check_every_kind_of_pod_takes_the_custom_values(self):
+        self.sh(self.block("Customize the pods").split("upgrade")[0])
+        for pod in self.rendered_pods("--values pods.yaml"):
+            self.assert_customized(pod)
+        # The value is missing if an upgrade reuses those of an older chart.
+        for user, want in ("none", None), ("null", 10001), ("1000660000", 1000660000):
+            self.sh(f"echo 'userId: {user}' > user.yaml")
+            for pod in self.rendered_pods("--values user.yaml"):
+                same([pod["spec"]["securityContext"].get(it) for it in USER_FIELDS], [want] * 3)
 
     def check_rendered_chart_creates_a_cluster_only_on_request(self):
         self.sh(f"""raft-cli certs init rendered '*.raft-kv.{NAMESPACE}.svc'
@@ -243,6 +283,12 @@ class Chart:
         assert self.node(1).ip != before
         self.assert_healthy(3, "blue")
         assert f'"quota_bytes":{512 << 20}' in self.sh("cli --json status")
+
+    def check_nodes_keep_their_data_under_another_user(self):
+        self.without_a_failed_put(self.block("Customize the pods"))
+        self.assert_healthy(3, "blue")
+        for id in 1, 2, 3:
+            self.assert_customized(self.node(id).object)
 
     def check_cluster_grows_and_shrinks_without_a_restart_or_a_failed_put(self):
         grow, shrink = self.block("Grow and shrink").splitlines()

@@ -44,6 +44,18 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 
+# These apply to every pod: the nodes, the archiver, the Jobs and the maintenance pods.
+podAnnotations: {}
+podLabels: {}
+# The items have the form of a container's `env`, a pod's `volumes` and a container's
+# `volumeMounts`.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+# The ID of the user and the group that run every pod and own its volumes. With `none`, the platform
+# must assign them, as OpenShift does.
+userId: 10001
+
 tls:
   # Your own Secrets, each with ca.crt, tls.crt and tls.key. Without them, the chart creates a CA.
   nodeSecret: ""

@@ -101,15 +101,40 @@ kubectl --namespace {{ .Release.Namespace }} create job {{ $job }} --from=cronjo
 {{- toJson $ready -}}
 {{- end -}}
 
+{{/* The labels and annotations of a pod. Takes the same list as the labels. */}}
+{{- define "raft-kv.podMetadata" -}}
+{{- $values := (first .).Values -}}
+{{- $labels := include "raft-kv.labels" . -}}
+labels: {{- $labels | nindent 2 }}
+  {{- range $name, $value := $values.podLabels }}
+  {{- if hasKey (fromYaml $labels) $name }}
+  {{- fail (printf "the chart selects its pods by the label %s; remove it from podLabels" $name) }}
+  {{- end }}
+  {{ quote $name }}: {{ quote $value }}
+  {{- end }}
+{{- with $values.podAnnotations }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end -}}
+
+{{/* The further items of a list. Takes a list of those items and their indentation. */}}
+{{- define "raft-kv.extra" -}}
+{{- range first . }}{{ print "- " (toJson .) | nindent (last $) }}{{ end -}}
+{{- end -}}
+
 {{/* What all pods have in common. */}}
 {{- define "raft-kv.pod" -}}
+{{- /* `--reuse-values` leaves out a value that the previous chart did not have. */ -}}
+{{- $user := .Values.userId | default 10001 -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
+  {{- if ne (toString $user) "none" }}
+  runAsUser: {{ int64 $user }}
+  runAsGroup: {{ int64 $user }}
+  fsGroup: {{ int64 $user }}
+  {{- end }}
   {{- /* Otherwise every mount would make the data files accessible to the group. */}}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:

@@ -11,8 +11,7 @@ spec:
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
+    metadata: {{- include "raft-kv.podMetadata" (list . "archiver") | nindent 6 }}
     spec:
       {{- include "raft-kv.pod" . | nindent 6 }}
       {{- with .Values.archiver.serviceAccountName }}
@@ -46,6 +45,7 @@ spec:
             {{- if .Values.archiver.caSecret }}
             - {name: AWS_CA_BUNDLE, value: /etc/raft-kv/bucket/ca.crt}
             {{- end }}
+            {{- include "raft-kv.extra" (list .Values.extraEnv 12) }}
           # It fails while the archive is behind. A restart would not help, so it is no liveness probe.
           readinessProbe:
             httpGet: {path: /readyz, port: 8080}
@@ -58,6 +58,7 @@ spec:
             {{- if .Values.archiver.caSecret }}
             - {name: bucket, mountPath: /etc/raft-kv/bucket, readOnly: true}
             {{- end }}
+            {{- include "raft-kv.extra" (list .Values.extraVolumeMounts 12) }}
       volumes:
         - {name: tmp, emptyDir: {}}
         {{- with .Values.archiver.caSecret }}
@@ -65,4 +66,5 @@ spec:
           secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
         {{- end }}
         {{- include "raft-kv.rootVolume" . | nindent 8 }}
+        {{- include "raft-kv.extra" (list .Values.extraVolumes 8) }}
 {{- end }}

@@ -3,8 +3,7 @@
 {{- /* A hook must not go on after Helm has given up. */ -}}
 backoffLimit: {{ if .hook }}0{{ else }}20{{ end }}
 template:
-  metadata:
-    labels: {{- include "raft-kv.labels" (list .root .component) | nindent 6 }}
+  metadata: {{- include "raft-kv.podMetadata" (list .root .component) | nindent 4 }}
   spec:
     {{- include "raft-kv.pod" .root | nindent 4 }}
     restartPolicy: {{ if .hook }}Never{{ else }}OnFailure{{ end }}
@@ -14,16 +13,19 @@ template:
       - name: {{ $.component }}{{ if $index }}-{{ add1 $index }}{{ end }}
         {{- include "raft-kv.container" $.root | nindent 8 }}
         command: {{ concat (list "raft-cli" "--certs-dir=/etc/raft-kv/root") $command | toJson }}
-        {{- with $.env }}
-        env: {{- . | nindent 10 }}
+        {{- if or $.env $.root.Values.extraEnv }}
+        env: {{- with $.env }}{{ nindent 10 . }}{{ end }}
+          {{- include "raft-kv.extra" (list $.root.Values.extraEnv 10) }}
         {{- end }}
         resources:
           requests: {cpu: 10m, memory: 32Mi}
           limits: {memory: 128Mi}
         volumeMounts:
           - {name: root, mountPath: /etc/raft-kv/root, readOnly: true}
+          {{- include "raft-kv.extra" (list $.root.Values.extraVolumeMounts 10) }}
       {{- end }}
     volumes: {{- include "raft-kv.rootVolume" .root | nindent 6 }}
+      {{- include "raft-kv.extra" (list .root.Values.extraVolumes 6) }}
 {{- end }}
 
 {{/* Such a Job. The dict also has the suffix of its name. */}}

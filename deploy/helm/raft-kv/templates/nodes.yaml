@@ -1,9 +1,7 @@
 {{/* A node's pod. It does not depend on the number of replicas, so scaling restarts no node. */}}
 {{- define "raft-kv.nodePod" -}}
-{{- $name := include "raft-kv.name" . }}
-{{- $labels := include "raft-kv.labels" (list . "node") -}}
-metadata:
-  labels: {{- $labels | nindent 4 }}
+{{- $name := include "raft-kv.name" . -}}
+metadata: {{- include "raft-kv.podMetadata" (list . "node") | nindent 2 }}
 spec:
   {{- include "raft-kv.pod" . | nindent 2 }}
   affinity: {{- include "raft-kv.affinity" (list . "node") | nindent 4 }}
@@ -33,6 +31,7 @@ spec:
           value: $(RAFT_KV_CLUSTER)
         - name: RAFT_CERTS_DIR
           value: /etc/raft-kv/root
+        {{- include "raft-kv.extra" (list .Values.extraEnv 8) }}
       ports:
         - {name: https, containerPort: 8001}
         {{- if .Values.monitoring.enabled }}
@@ -61,12 +60,14 @@ spec:
         - {name: data, mountPath: /var/lib/raft-kv}
         - {name: certs, mountPath: /etc/raft-kv/certs, readOnly: true}
         - {name: root, mountPath: /etc/raft-kv/root, readOnly: true}
+        {{- include "raft-kv.extra" (list .Values.extraVolumeMounts 8) }}
   volumes:
     - name: certs
       secret:
         secretName: {{ .Values.tls.nodeSecret | default (print $name "-node") }}
         defaultMode: 0440
     {{- include "raft-kv.rootVolume" . | nindent 4 }}
+    {{- include "raft-kv.extra" (list .Values.extraVolumes 4) }}
 {{- end }}
 
 {{- $name := include "raft-kv.name" . }}

@@ -25,6 +25,7 @@ containers:
       {{- if .subcommand }}
       {{- include "raft-kv.permitEnv" (list .root .subcommand) | nindent 6 }}
       {{- end }}
+      {{- include "raft-kv.extra" (list $values.extraEnv 6) }}
     resources: {{ toJson $values.resources }}
     volumeMounts:
       - {name: data, mountPath: /var/lib/raft-kv}
@@ -35,6 +36,7 @@ containers:
       {{- if $values.restore.identitySecret }}
       - {name: identity, mountPath: /etc/raft-kv/archive, readOnly: true}
       {{- end }}
+      {{- include "raft-kv.extra" (list $values.extraVolumeMounts 6) }}
 volumes:
   - name: data
     persistentVolumeClaim: {claimName: data-{{ include "raft-kv.name" .root }}-{{ .id }}}
@@ -47,6 +49,7 @@ volumes:
   - name: identity
     secret: {secretName: {{ quote . }}, defaultMode: 0440}
   {{- end }}
+  {{- include "raft-kv.extra" (list $values.extraVolumes 2) }}
 {{- end -}}
 
 {{- if include "raft-kv.isStopped" . }}
@@ -93,7 +96,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $name }}-maintenance-{{ $id }}
-  labels: {{- include "raft-kv.labels" (list $ "maintenance") | nindent 4 }}
+  {{- include "raft-kv.podMetadata" (list $ "maintenance") | nindent 2 }}
 spec: {{- include "raft-kv.volumePod" (dict "root" $ "component" "maintenance" "id" $id "command" $idle) | nindent 2 }}
 {{- else }}
 {{- $moment := empty $restore.time | ternary (printf "--revision=%d" (int64 $restore.revision)) (print "--time=" $restore.time) }}
@@ -115,8 +118,7 @@ spec:
   # A Job is refused while its node or a leader still runs. The retries outlast their shutdown.
   backoffLimit: 3
   template:
-    metadata:
-      labels: {{- include "raft-kv.labels" (list $ "restore") | nindent 8 }}
+    metadata: {{- include "raft-kv.podMetadata" (list $ "restore") | nindent 6 }}
     spec:
       restartPolicy: Never
       {{- include "raft-kv.volumePod" (dict "root" $ "component" "restore" "id" $id "command" $command "subcommand" $subcommand) | nindent 6 }}
