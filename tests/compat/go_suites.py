@@ -7,8 +7,8 @@ ETCDUTL       for the end-to-end tests, which also need ETCD, ETCDCTL, curl, ipr
               root or unprivileged user namespaces
 See stores.py for the other variables. go/expected.toml lists the tests that do not pass.
 """
-import argparse, collections, gzip, json, os, queue, re, shlex, shutil, signal, subprocess, sys, tempfile
-import time, tomllib
+import argparse, collections, gzip, json, os, queue, re, shlex, shutil, signal, subprocess, sys
+import tempfile, time, tomllib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from fnmatch import fnmatchcase
