@@ -174,7 +174,7 @@ tests:
               summary: A node of raft-kv holds committed writes that the majority lacks
               description: >-
                 Keep the data directory of that node, which raft-cli doctor names. See
-                docs/operations.md#lost-writes.
+                raft-cli manual lost-writes.
 
   - interval: 1m
     input_series:
@@ -190,7 +190,7 @@ tests:
           - exp_labels: {severity: warning, job: raft-kv, instance: db1}
             exp_annotations:
               summary: db1 is unconfirmed, so its vote may not count
-              description: Start all voters, or see docs/operations.md#a-node-is-unconfirmed.
+              description: Start all voters, or see raft-cli manual a-node-is-unconfirmed.
 
   - interval: 1m
     input_series:

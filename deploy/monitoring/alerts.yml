@@ -1,6 +1,6 @@
 # Alert rules for raft-kv. They assume one Prometheus job per cluster, with a name that starts with
 # "raft-kv". After a change, run `promtool test rules alerts.test.yml`.
-# docs/operations.md says what to do about each alert, under "When an alert fires".
+# `raft-cli manual when-an-alert-fires` says what to do about each alert.
 groups:
   - name: raft-kv
     rules:
@@ -99,7 +99,7 @@ groups:
           summary: A node of {{ $labels.job }} holds committed writes that the majority lacks
           description: >-
             Keep the data directory of that node, which raft-cli doctor names. See
-            docs/operations.md#lost-writes.
+            raft-cli manual lost-writes.
 
       - alert: RaftKvUnconfirmed
         expr: raft_kv_unconfirmed == 1
@@ -108,7 +108,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is unconfirmed, so its vote may not count"
-          description: Start all voters, or see docs/operations.md#a-node-is-unconfirmed.
+          description: Start all voters, or see raft-cli manual a-node-is-unconfirmed.
 
       - alert: RaftKvDiskFailing
         expr: raft_kv_alarm{alarm=~"disk_full|disk_hung|slow"} == 1

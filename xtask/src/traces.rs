@@ -22,8 +22,8 @@ fn labs() -> Result<Command> {
 }
 
 pub(crate) fn run() -> Result {
-    let go = tools::from_conda("GO", "go", "go-nocgo")?;
-    let javac = tools::from_conda("JAVAC", "javac", "openjdk")?;
+    let go = tools::from_conda("GO", "go", "go-nocgo=1.26.3")?;
+    let javac = tools::from_conda("JAVAC", "javac", "openjdk=25.0.2")?;
     run::run(cargo(["test", "-p", "raft-kv-check", "--test", "example"]).env("TRACE_SEEDS", "30"))?;
     run::run(labs()?.args(["--skip", "measure"]))?;
     run::run(
