@@ -26,7 +26,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     let Project { repository: Some(repository), maintainer: Some(_), security_contact: Some(_) } =
         Project::read()?
     else {
-        return Err("fill in [workspace.metadata.project] in Cargo.toml".to_owned());
+        return Err("fill in `repository` and the contacts in Cargo.toml".to_owned());
     };
     if tag != format!("v{VERSION}") {
         return Err(format!("the tag is {tag}, but Cargo.toml has the version {VERSION}"));
