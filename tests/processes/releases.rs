@@ -3,7 +3,9 @@
 
 mod archives;
 mod case;
+mod commands;
 mod etcd_flags;
+mod history;
 mod markers;
 mod members;
 
@@ -15,7 +17,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// Each release, with its cluster version.
-const RELEASES: [(&str, u32); 1] = [("0.4.0", 3)];
+const RELEASES: [(&str, u32); 2] = [("0.4.0", 3), ("0.5.0", 6)];
 
 /// A stopped one-node cluster, whose directory has the files of `release`.
 fn unpacked(release: &str) -> Cluster {
@@ -96,13 +98,14 @@ fn archive_of_each_release_is_verified_and_restored() {
 
 #[test]
 fn export_is_piped_into_a_restore() {
-    let (release, version) = RELEASES[RELEASES.len() - 1];
-    let mut cluster = unpacked(release);
-    let script = r#""$0" export --data-dir data - |
-        "$0" restore - --id 1 --cluster fixture:8001 --bump-revision 0 --data-dir restored"#;
-    let mut shell = Command::new("sh");
-    shell.args(["-c", script]).arg(binary("raft-kv")).current_dir(cluster.dir());
-    let output = CommandOutput::run(&mut shell);
-    assert!(output.stderr.contains("Exported node 1 to standard output"), "{output:?}");
-    assert_serves_the_state(&mut cluster, "restored", version);
+    for (release, version) in RELEASES {
+        let mut cluster = unpacked(release);
+        let script = r#""$0" export --data-dir data - |
+            "$0" restore - --id 1 --cluster fixture:8001 --bump-revision 0 --data-dir restored"#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).arg(binary("raft-kv")).current_dir(cluster.dir());
+        let output = CommandOutput::run(&mut shell);
+        assert!(output.stderr.contains("Exported node 1 to standard output"), "{output:?}");
+        assert_serves_the_state(&mut cluster, "restored", version);
+    }
 }

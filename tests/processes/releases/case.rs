@@ -18,6 +18,26 @@ const NODES_MAX: u16 = 5;
 /// The defaults would expire the history of the fixture.
 const NODE_FLAGS: [&str; 2] = ["--undo-retention=200years", "--history-retention=off"];
 
+/// The cases that the first release lacks, each with the release that has added it.
+const LATER_CASES: [(&str, &str); 8] = [
+    ("backfilled", "0.5.0"),
+    ("batches", "0.5.0"),
+    ("certified", "0.5.0"),
+    ("copied", "0.5.0"),
+    ("indexed", "0.5.0"),
+    ("lost_writes", "0.5.0"),
+    ("purged_key", "0.5.0"),
+    ("unconfirmed", "0.5.0"),
+];
+
+/// The releases that have the case `name`.
+fn releases_with(name: &str) -> impl Iterator<Item = &'static str> {
+    let first = LATER_CASES.iter().find(|(case, _)| *case == name).map_or(0, |(_, first)| {
+        RELEASES.iter().position(|(release, _)| release == first).expect("the release is listed")
+    });
+    RELEASES.into_iter().skip(first).map(|(release, _)| release)
+}
+
 /// The files of one case, with a cluster in their directory whose nodes are stopped.
 pub(super) struct Case {
     pub(super) cluster: Cluster,
@@ -48,17 +68,17 @@ impl FixedPorts {
 }
 
 impl Case {
-    /// The case `name` of each release. Its nodes are sole members, which can bind any port.
+    /// The case `name` of each release that has it. Its nodes are sole members on any port.
     pub(super) fn of_sole_members(name: &str) -> impl Iterator<Item = Self> {
         // The second address is for a node with a port for peers.
-        RELEASES.into_iter().map(move |(release, _)| {
+        releases_with(name).map(move |release| {
             Self { cluster: Cluster::with_size(1, 1), _ports: None }.unpack(release, name)
         })
     }
 
-    /// The case `name` of each release. Its cluster has begun with `size` members.
+    /// The case `name` of each release that has it. Its cluster has begun with `size` members.
     pub(super) fn of_clusters(name: &str, size: usize) -> impl Iterator<Item = Self> {
-        RELEASES.into_iter().map(move |(release, _)| Self::of_cluster(release, name, size))
+        releases_with(name).map(move |release| Self::of_cluster(release, name, size))
     }
 
     pub(super) fn of_cluster(release: &str, name: &str, size: usize) -> Self {
@@ -99,6 +119,16 @@ impl Case {
 
     pub(super) fn run(&self, line: &str) -> CommandOutput {
         CommandOutput::run(&mut self.command(line))
+    }
+
+    /// Lets these directories vote without the other members. From 0.5 on a directory records its
+    /// place, so an unpacked one is unconfirmed.
+    #[track_caller]
+    pub(super) fn confirm(&self, dirs: &[&str]) {
+        for dir in dirs {
+            let output = self.run(&format!("confirm --data-dir {dir}"));
+            assert_eq!(output.code, 0, "{output:?}");
+        }
     }
 
     /// The command for a sole member on the directory `dir`, at the address of node 1.

@@ -47,6 +47,7 @@ fn bcrypt_hash_and_token_still_log_in() {
 fn forced_member_ignores_the_flag_at_its_next_start() {
     // The member dials its learner, so the test needs the fixed ports.
     for mut case in Case::of_clusters("forced", 1) {
+        case.confirm(&["data"]);
         case.cluster.start_as(1, member(&case, "--name=first --force-new-cluster"));
         case.assert_answers(1, "state");
         let configuration = &case.status(1)["configuration"];

@@ -1,9 +1,11 @@
 //! The files with which a release has told the next start something still have their effect.
 
+use super::RELEASES;
 use super::case::{Case, assert_includes, assert_refused};
 use crate::backup::{parse, text};
 use crate::files::files;
 use crate::harness::{CommandOutput, wait_until};
+use serde_json::json;
 use std::fs;
 
 #[track_caller]
@@ -62,6 +64,7 @@ fn undo_history_that_was_given_up_stays_gone() {
 #[test]
 fn restored_members_stop_a_member_of_their_source() {
     for mut case in Case::of_clusters("replaced", 3) {
+        case.confirm(&["node-1", "node-2"]);
         case.cluster.start_node(1);
         case.cluster.start_node(2);
         assert_value(&case, 1, "get key", "backed up");
@@ -78,6 +81,99 @@ fn replaced_node_stays_stopped_until_it_is_unfenced() {
         let marker = fs::read_to_string(case.path("stopped/member/replaced")).unwrap();
         assert_start_is_refused(&case, 3, 9, marker.trim());
         assert_runs_once_unfenced(&mut case, 3, "only in the old cluster");
+    }
+}
+
+/// Release 0.4 did not write this marker.
+#[test]
+fn unfenced_node_is_not_stopped_by_the_same_replacement() {
+    for (release, _) in &RELEASES[1..] {
+        let mut case = Case::of_cluster(release, "replaced", 3);
+        case.confirm(&["node-1", "node-2"]);
+        case.cluster.set_data_dir(3, case.path("unfenced"));
+        case.cluster.start_node(1);
+        case.cluster.start_node(2);
+        assert_value(&case, 1, "get key", "backed up");
+        case.cluster.start_node(3);
+        let is_report = |line: &str| line.contains("meant to replace this cluster");
+        case.cluster.diagnostics(3).wait_for("the report of the replacement", is_report);
+        case.wait_until_applied(3);
+        assert_value(&case, 3, "get key --local", "only in the old cluster");
+        assert!(!case.path("unfenced/member/replaced").exists());
+    }
+}
+
+#[test]
+fn restored_copy_makes_its_revision_jump_once() {
+    for mut case in Case::of_sole_members("copied") {
+        case.serve("pending", &[]);
+        assert_value(&case, 1, "get key", "value");
+        let revision = case.ask(1, "set later value")[0]["revision"].as_u64();
+        assert!(revision > Some(1_000_000_000_000), "{revision:?}");
+
+        case.assert_inspected("backup");
+        parse(&case.restore(&["backup"], "restored"));
+        for dir in ["jumped", "restored"] {
+            case.serve(dir, &[]);
+            case.assert_answers(1, "state");
+            let last = case.recorded("backup.inspected")["revision"].as_u64().unwrap();
+            assert_eq!(case.ask(1, "set next value")[0]["revision"], last + 1, "{dir}");
+        }
+    }
+}
+
+/// Starts node `id` without the others, and returns whether it is unconfirmed.
+fn starts_unconfirmed(case: &mut Case, id: u64) -> bool {
+    case.cluster.start_node(id);
+    case.wait_until_applied(id);
+    let reasons = case.status(id)["not_ready"].clone();
+    case.cluster.kill(id);
+    reasons.as_array().unwrap().contains(&json!("unconfirmed"))
+}
+
+#[test]
+fn place_and_markers_decide_whether_a_node_is_confirmed() {
+    for mut case in Case::of_clusters("unconfirmed", 3) {
+        // Only its place shows that node 3 was copied. Node 2 has the marker `confirm`.
+        assert_eq!([2, 3].map(|id| starts_unconfirmed(&mut case, id)), [false, true]);
+    }
+    for mut case in Case::of_clusters("unconfirmed", 3) {
+        for id in [1, 3] {
+            fs::remove_file(case.path(&format!("node-{id}/member/place"))).unwrap();
+        }
+        // Node 1 has the marker `unconfirmed`.
+        assert_eq!([1, 3].map(|id| starts_unconfirmed(&mut case, id)), [true, false]);
+    }
+}
+
+#[test]
+fn recollection_shows_a_fork_that_the_logs_do_not() {
+    for mut case in Case::of_clusters("lost_writes", 3) {
+        case.confirm(&["node-1", "node-2"]);
+        case.cluster.start_node(1);
+        case.cluster.start_node(2);
+        assert_value(&case, 1, "get key", "written with node 2");
+        case.cluster.start_node(3);
+        wait_until("node 3 has stopped", || case.path("node-3/member/lost-writes").exists());
+        wait_until("the alarm", || case.status(1)["alarms"] == case.recorded("alarms"));
+    }
+}
+
+#[test]
+fn node_with_lost_writes_stays_stopped_and_the_majority_keeps_its_alarm() {
+    for mut case in Case::of_clusters("lost_writes", 3) {
+        case.cluster.set_data_dir(3, case.path("stopped"));
+        assert_start_is_refused(&case, 3, 9, "committed writes that the majority lacks");
+        parse(&case.run("export --json --data-dir stopped exported"));
+        parse(&case.restore(&["exported", "--copy", "--discard-newer"], "saved"));
+        case.serve("saved", &[]);
+        assert_value(&case, 1, "get key", "written with node 3");
+
+        case.cluster.kill(1);
+        case.cluster.set_data_dir(1, case.path("alarmed"));
+        case.cluster.start_node(1);
+        case.wait_until_applied(1);
+        assert_eq!(case.status(1)["alarms"], case.recorded("alarms"));
     }
 }
 
@@ -104,6 +200,7 @@ fn quarantined_files_are_salvaged_and_deleted_after_a_resync() {
         let summary = parse(&case.run("inspect salvaged --json"));
         assert_includes(&summary, &case.recorded("salvaged"), "the salvaged writes");
 
+        case.confirm(&["node-1", "node-2"]);
         (1..=3).for_each(|id| case.cluster.start_node(id));
         // The node deletes them only if `cluster-incarnation` names the cluster that resyncs it.
         wait_until("the files are deleted", || files(&case.path("node-3"), "corrupt-").is_empty());

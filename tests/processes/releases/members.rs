@@ -1,5 +1,6 @@
 //! Clusters of several members, and the files that their clients have written.
 
+use super::RELEASES;
 use super::case::{Case, assert_includes};
 use crate::backup::{cli, parse, text};
 use crate::harness::{cli_command, wait_until};
@@ -112,6 +113,17 @@ fn backups_and_exports_of_a_cluster_are_restored() {
             case.serve(&dir, &[]);
             assert_has_the_state(&case, 1, state);
         }
+    }
+}
+
+/// Release 0.4 did not record the members in this format.
+#[test]
+fn snapshot_for_etcd_is_restored_with_the_members_that_it_names() {
+    for (release, _) in &RELEASES[1..] {
+        let case = Case::of_cluster(release, "cluster", 3);
+        parse(&case.run("restore etcd.db --json --keep-members --id=4 --data-dir=kept"));
+        let members = [1, 2, 4].map(|id| case.cluster.address(id));
+        assert_eq!(parse(&case.run("inspect kept --json"))["members"], json!(members));
     }
 }
 

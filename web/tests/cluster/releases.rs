@@ -5,7 +5,7 @@ use raft_web::cluster::recording::Recording;
 use std::path::Path;
 use std::process::Command;
 
-const RELEASES: [&str; 1] = ["0.4.0"];
+const RELEASES: [&str; 2] = ["0.4.0", "0.5.0"];
 
 #[test]
 fn bundle_of_each_release_is_shown() {
