@@ -3,8 +3,11 @@
 //! That limit counts writable mappings. mimalloc maps its arenas writable in steps of 128 MiB or
 //! more, and never unmaps them, so the kernel's count would neither warn of the limit nor ever
 //! fall. Under such a limit, mimalloc therefore gets an arena that is writable only where it is
-//! used. Under `RLIMIT_AS` it gets one too, because it would otherwise try to reserve more than
-//! fits. Other limits count resident pages, and need none of this.
+//! used. Limits on resident pages need none of this.
+//!
+//! The arena also keeps mimalloc from mapping each large block by itself, as it does once no
+//! further arena fits. The addresses of such mappings only ever advance, so its page map would grow
+//! without bound. `RLIMIT_AS` therefore gets an arena too, for the half that a node plans with.
 
 use rustix::mm::{Advice, MapFlags, MprotectFlags, ProtFlags, madvise, mmap_anonymous, mprotect};
 use rustix::process::{Resource, getrlimit};
@@ -22,7 +25,6 @@ const LIMIT_BYTES_MAX: u64 = 256 << 30;
 const GAPS_MAX: u64 = 16_384;
 
 // Values of `mi_option_t` in mimalloc 3.7. Cargo.toml pins that version.
-const ARENA_RESERVE_KIB: c_int = 23;
 const PAGE_COMMIT_ON_DEMAND: c_int = 40;
 const MINIMAL_PURGE_KIB: c_int = 44;
 
@@ -63,9 +65,6 @@ fn install() -> Option<bool> {
     // SAFETY: the mapping is new, only mimalloc gets it, and no other thread is allocating yet.
     unsafe {
         let start = mmap_anonymous(null_mut(), size, ProtFlags::empty(), flags).ok()?;
-        // Near the limit, mimalloc would try to reserve another arena before each mapping. Every
-        // attempt advances its address hint so far that it needs 64 KiB more of its page map.
-        mi_option_set(ARENA_RESERVE_KIB, 0);
         // Otherwise the first block of each size above 84 KiB would take a whole page of 4 MiB.
         mi_option_set(PAGE_COMMIT_ON_DEMAND, 1);
         mi_option_set(MINIMAL_PURGE_KIB, gap_kib as c_long);
