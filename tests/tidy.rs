@@ -353,7 +353,6 @@ fn advice_names_a_topic_of_the_manual() {
         !topic.is_empty() && raft_kv_manual::find(raft_kv_manual::pages(), topic).is_none()
     };
     let found = find(&["rs", "yml"], |line| line.split("raft-cli manual ").skip(1).any(is_dead));
-    let found = outside(found, &["native/cli/src/manual.rs", "tests/tidy.rs"]);
     assert_none(&found, "name a page or an anchor that exists");
 
     // An installed program has no files beside it.

@@ -507,11 +507,20 @@ fn top_names_a_user_with_a_watch_whose_connection_ends_with_that_user() {
             socket.send(Message::Binary(frame.encode().into())).await.unwrap();
             next_frame(&mut socket).await.unwrap();
         }
-        let table = ok(&cluster, "top --interval 0.1");
+        // `top` gives each node two seconds, and a busy machine can take longer for a password.
+        let top_as = |user: &str| {
+            let command = format!("--user {user}:{PASSWORD} top --interval 0.1");
+            let mut output = None;
+            wait_until("top reaches the node", || {
+                output.insert(bare_cli(&cluster, &command)).code != 5
+            });
+            output.unwrap()
+        };
+        let table = top_as("root").stdout;
         let row = table.lines().find(|line| line.contains(" ann ")).expect(&table);
         let cells: Vec<_> = row.split("  ").map(str::trim).filter(|it| !it.is_empty()).collect();
         assert_eq!((cells[2], cells[9]), ("127.0.0.1", "1"), "{table}");
-        let refused = bare_cli(&cluster, &format!("--user ann:{PASSWORD} top"));
+        let refused = top_as("ann");
         assert!(refused.stderr.contains("permission denied"), "{refused:?}");
 
         ok(&cluster, "user delete ann");

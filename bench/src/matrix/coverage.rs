@@ -23,7 +23,7 @@ const METHODS_WITHOUT_ROW: [(&str, &str); 7] = [
 ];
 
 /// The subcommands of `raft-cli` without a row, and why.
-const COMMANDS_WITHOUT_ROW: [(&str, &str); 18] = [
+const COMMANDS_WITHOUT_ROW: [(&str, &str); 19] = [
     ("alarm disarm", ONE_ENTRY),
     ("auth disable", ONE_ENTRY),
     ("auth enable", ONE_ENTRY),
@@ -34,6 +34,7 @@ const COMMANDS_WITHOUT_ROW: [(&str, &str); 18] = [
     ("import-etcd", "it is the work of files/snapshot and files/inspect, on etcd's side"),
     ("init", "it only permits what files/first-start times"),
     ("man", "it prints a fixed text"),
+    ("manual", "it prints a fixed text"),
     ("member add", "the work is the transfer of the store, which files/new-member times"),
     ("member promote", ONE_ENTRY),
     ("member remove", ONE_ENTRY),

@@ -19,7 +19,7 @@ pub(super) fn run(topic: Option<&str>, output: &Output) -> Result<(), CliError> 
     };
     let text = find(pages(), topic).ok_or_else(|| {
         CliError::usage(format!(
-            "the manual has no topic {topic:?}; raft-cli manual lists its pages"
+            "the manual has no topic {topic:?}; to list its pages, run raft-cli manual"
         ))
     })?;
     Ok(output.line(&json!({ "text": text }), text.trim_end())?)
