@@ -30,6 +30,8 @@ first step that fails.
   examples     the Python examples
   deploy       builds the artifacts of `cargo xtask dist`, installs and runs
                each, with the systemd units and the Compose file; needs root
+  install      the archive, the Debian package and `cargo install --git` each run
+               the README's transcript, and serve the page; needs root
   chart        the Helm chart and the image under a real kubelet; needs root
   kubeadm      the commands of docs/kubeadm.md under a real kubelet, with an
                upgrade of Kubernetes and a rollback; needs root
@@ -81,7 +83,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 17] = [
+    let steps: [Step<&dyn Fn() -> Result>; 18] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "lag", run: &lag },
         Step { name: "etcdctl", run: &etcdctl },
@@ -96,6 +98,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         Step { name: "patroni", run: &patroni },
         Step { name: "examples", run: &examples },
         Step { name: "deploy", run: &deploy },
+        Step { name: "install", run: &|| with_artifacts(&tools::python()?, "installed.py", []) },
         Step { name: "chart", run: &chart },
         Step { name: "kubeadm", run: &kubeadm },
         Step { name: "monitoring", run: &monitoring },

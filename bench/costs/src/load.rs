@@ -120,7 +120,7 @@ impl Connections {
                     }
                     Load::Puts => _ = client.set(key, VALUE.to_vec()).await?,
                     Load::Gets => {
-                        _ = client.get(key).await?.ok_or("a get has not found its key")?
+                        _ = client.get(key).await?.ok_or("a get has not found its key")?;
                     }
                 }
             }
