@@ -13,13 +13,14 @@ const PLACEHOLDER: &str = "\
 <html lang=\"en\">
 <meta charset=\"utf-8\">
 <title>raft-kv</title>
-<p>This is a development build without the page. Make a release build, or run
-<code>cargo xtask web</code> in the repository and build the program again.</p>
+<p>This program was built without its page. Run <code>cargo xtask web</code> in the
+repository, and build the program again.</p>
 </html>
 ";
 
-/// If this variable is set, a release build gets the placeholder too.
-const WITHOUT_PAGE: &str = "RAFT_KV_BUILD_WITHOUT_PAGE";
+/// If this variable is set, a release build gets the placeholder too. Its name does not start with
+/// `RAFT_KV_`, because a node refuses such a variable unless it names a flag.
+const WITHOUT_PAGE: &str = "BUILD_RAFT_KV_WITHOUT_PAGE";
 
 /// The directories of the workspace from which the page is built.
 const SOURCES: [&str; 6] = ["consensus", "core", "docs", "examples/traces", "sim", "web"];
@@ -71,7 +72,7 @@ fn embed() -> io::Result<()> {
     fs::write(out.join("page.rs"), format!("static PAGE: &[(&str, &[u8])] = &[\n{table}];\n"))
 }
 
-/// Builds the page of the workspace at `root` into `dir`, and writes nothing else but to `target`.
+/// Builds the page of the workspace at `root` into `dir`, with its tools in `target`.
 fn build_page(root: &Path, target: &Path, dir: &Path) -> io::Result<()> {
     let mut cargo = Command::new(path_in("CARGO")?);
     cargo.args(["run", "--locked", "--quiet", "--package=xtask", "--", "web", "--into"]).arg(dir);

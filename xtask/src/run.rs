@@ -21,7 +21,7 @@ pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     // These variables would override the per-target flags in .cargo/config.toml.
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     // The commands that need the page build it themselves, and the others should not wait for it.
-    command.env("RAFT_KV_BUILD_WITHOUT_PAGE", "1");
+    command.env("BUILD_RAFT_KV_WITHOUT_PAGE", "1");
     // `cargo run` sets these for xtask. The build script of AWS-LC watches them, so passing them on
     // would rebuild the node whenever xtask and plain cargo take turns.
     for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
