@@ -62,6 +62,13 @@ fn install() -> Option<bool> {
     let size = usize::try_from((SIZE_FACTOR * limit).min(address_space / 2)).ok()?;
     let gap_kib = ((limit / GAPS_MAX) >> 10).next_power_of_two().max(64);
     let flags = MapFlags::PRIVATE | MapFlags::NORESERVE;
+    // glibc's own allocator serves little more than the start of a thread, but would reserve 64 MiB
+    // of addresses for each.
+    #[cfg(target_env = "gnu")]
+    // SAFETY: this only sets a number.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 1);
+    }
     // SAFETY: the mapping is new, only mimalloc gets it, and no other thread is allocating yet.
     unsafe {
         let start = mmap_anonymous(null_mut(), size, ProtFlags::empty(), flags).ok()?;
