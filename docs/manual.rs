@@ -50,23 +50,39 @@ const OTHERS: &[Page] = pages![
     "design/performance"
 ];
 
+/// The pages outside this directory. They are linked into it, so that the package has them.
+const LINKED: &[Page] = &[
+    Page { path: "deploy", text: include_str!("DEPLOY") },
+    Page { path: "changelog", text: include_str!("CHANGELOG") },
+];
+
 /// All pages. If two have a section of the same name, a topic means the first.
 pub fn pages() -> impl Iterator<Item = Page> + Clone {
-    RUNBOOK.iter().chain(OTHERS).copied()
+    RUNBOOK.iter().chain(OTHERS).chain(LINKED).copied()
 }
 
 /// The text of a `topic` in `pages`: a page, a section, or a link such as `recovery.md#restore`.
 pub fn find(pages: impl Iterator<Item = Page> + Clone, topic: &str) -> Option<&'static str> {
-    let named = |name: &str| {
-        let name = name.trim_start_matches("../").trim_end_matches(".md");
-        pages.clone().find(|page| page.path == name || page.path.ends_with(&format!("/{name}")))
+    let named = |link: &str| {
+        let link = link.to_lowercase();
+        let name = link.trim_start_matches("../").trim_start_matches("docs/");
+        let tail = format!("/{}", name.trim_end_matches(".md").trim_end_matches("/readme"));
+        pages.clone().filter(move |page| format!("/{}", page.path).ends_with(&tail))
     };
     let section = |name: &str| pages.clone().find_map(|page| page.section(&anchor(name)));
     match topic.split_once('#') {
         Some(("", name)) => section(name),
-        Some((page, name)) => named(page)?.section(name),
-        None => named(topic).map(|page| page.text).or_else(|| section(topic)),
+        Some((page, name)) => named(page).find_map(|page| page.section(&anchor(name))),
+        None => named(topic).next().map(|page| page.text).or_else(|| section(topic)),
     }
+}
+
+/// The topics of all sections whose headings contain `words`, as `page#anchor`.
+pub fn search(pages: impl Iterator<Item = Page>, words: &str) -> impl Iterator<Item = String> {
+    let sections = pages.flat_map(|page| page.headings().map(move |it| (page, anchor(it.title))));
+    let wanted = anchor(words);
+    let found = sections.filter(move |(_, anchor)| anchor.contains(&wanted));
+    found.map(|(page, anchor)| format!("{}#{anchor}", page.path))
 }
 
 /// The anchor of the heading with this `title`, as GitHub and mdBook make it.
@@ -120,7 +136,7 @@ mod tests {
     #[test]
     fn topic_is_a_page_a_section_or_a_link() {
         let find = |topic| find([PAGE].into_iter(), topic);
-        for topic in ["page", "part/page", "../part/page.md"] {
+        for topic in ["page", "part/page", "../docs/part/PAGE.md", "page/README.md"] {
             assert_eq!(find(topic), Some(PAGE.text), "{topic}");
         }
         let section = "## A node's `id`\n\n```sh\n# comment\n```\n\n### More\n\n";
@@ -129,5 +145,17 @@ mod tests {
         }
         assert_eq!(find("next"), Some("## Next\n\nEnd\n"));
         assert_eq!(["comment", "age", "other#next", ""].map(find), [None; 4]);
+    }
+
+    #[test]
+    fn link_finds_its_section_in_any_page_of_that_name() {
+        let pages = [Page { path: "page", text: "# Other\n" }, PAGE];
+        assert_eq!(find(pages.into_iter(), "page#Next"), Some("## Next\n\nEnd\n"));
+    }
+
+    #[test]
+    fn search_lists_the_headings_with_the_words() {
+        let found = Vec::from_iter(search([PAGE].into_iter(), "Node's ID"));
+        assert_eq!(found, ["part/page#a-nodes-id"]);
     }
 }

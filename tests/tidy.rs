@@ -343,6 +343,7 @@ fn the_programs_carry_every_page_of_the_manual() {
     let pages = pages.filter_map(|it| Some(it.strip_prefix("docs/")?.replace(".md", "")));
     let embedded = raft_kv_manual::pages().map(|page| page.path.to_owned());
     let embedded = BTreeSet::from_iter(embedded.chain(["SUMMARY".to_owned()]));
+    let pages = pages.chain(["changelog", "deploy"].map(str::to_owned));
     assert_eq!(embedded, BTreeSet::from_iter(pages), "list the pages in docs/manual.rs");
 }
 

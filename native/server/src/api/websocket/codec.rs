@@ -35,7 +35,7 @@ pub(super) async fn decode_large(
         _ => false,
     };
     if !is_expected {
-        let reason = "only a request or a watch may exceed 8 KiB; see raft-cli manual formats";
+        let reason = "only a request or a watch may exceed 8 KiB; see raft-cli manual frame-sizes";
         return Err(ConnectionError::Protocol(invalid(reason)));
     }
     let payer = account.clone();
