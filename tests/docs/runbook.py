@@ -7,7 +7,7 @@ port, a service is a child process, and the bucket is a directory. Every line of
 must be printed, in that order, and may be cut short with `...`. Numbers may differ, except where
 the reader waits for them.
 """
-import os, re, shutil, subprocess, sys
+import os, re, shutil, subprocess, sys, tomllib
 from pathlib import Path
 import transcript
 from transcript import Command, ROOT, bash, normalized
@@ -189,9 +189,12 @@ def replace_by_mistake():
 
 
 def rehearse():
+    shown, joining = [block.text for block in PAGE if block.language == "toml"]
+    packaged = (ROOT / "deploy/systemd/raft-kv.toml").read_text()
+    assert tomllib.loads(shown) == tomllib.loads(packaged), "the page must show the packaged file"
     run("Create a cluster")
     for host in members:
-        install(host, (ROOT / "deploy/systemd/raft-kv.toml").read_text())
+        install(host, packaged)
     run("Create a cluster")
     run("Add users", 4)
     run("Monitor")
@@ -236,7 +239,6 @@ def rehearse():
     replace_by_mistake()
 
     run("A node has lost its data")
-    [joining] = [block.text for block in PAGE if block.language == "toml"]
     run("Move to another machine")
     install("db4", joining, "db4-certs")
     run("Move to another machine", 2)
