@@ -20,7 +20,7 @@ INSTALL_SECONDS = 3600
 
 def readme_command(start):
     """The command of the README that begins with these words."""
-    return shlex.split(re.search(rf"^    (?:\$ )?({start}.*)$", README, re.M)[1], comments=True)
+    return shlex.split(re.search(rf"^    (?:\$ )?({start}.*)$", README, re.MULTILINE)[1], comments=True)
 
 
 def assert_documents_stand_alone(documents):
@@ -93,7 +93,7 @@ def install_from_git(root):
     env = {
         name: value
         for name, value in os.environ.items()
-        if name in names or re.search(r"proxy|CERT|^CARGO_(HTTP|REGISTR)", name, re.I)
+        if name in names or re.search(r"proxy|CERT|^CARGO_(HTTP|REGISTR)", name, re.IGNORECASE)
     }
     output(*command, "--force", "--root", root, cwd="/", env=env, timeout=INSTALL_SECONDS)
 
