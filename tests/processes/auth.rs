@@ -524,8 +524,12 @@ fn top_names_a_user_with_a_watch_whose_connection_ends_with_that_user() {
         assert!(refused.stderr.contains("permission denied"), "{refused:?}");
 
         ok(&cluster, "user delete ann");
-        assert!(matches!(next_frame(&mut socket).await, Some(Frame::Watched(_))));
-        let goodbye = Frame::Goodbye(AuthError::InvalidToken.into());
-        assert_eq!(next_frame(&mut socket).await, Some(goodbye));
+        // The goodbye has the reason too, so it does not wait for the end of the watch.
+        let mut frame = next_frame(&mut socket).await;
+        if let Some(Frame::Watched(response)) = &frame {
+            assert!(matches!(response.event, WatchEvent::Ended { .. }), "{response:?}");
+            frame = next_frame(&mut socket).await;
+        }
+        assert_eq!(frame, Some(Frame::Goodbye(AuthError::InvalidToken.into())));
     });
 }

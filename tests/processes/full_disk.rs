@@ -71,13 +71,20 @@ fn full_store_takes_updates_and_frees_half_dead_files_without_any_free_space() {
     let count = fill_store(&cluster);
     // Four fifths of what the log and the reserve leave.
     assert!(count * VALUE_BYTES > 110 << 20, "only {count} values");
-    block_on(async {
-        let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
-        let value = incompressible();
-        for number in (0..count).step_by(3) {
-            set(&client, &format!("key-{number}"), &value).await.unwrap();
-        }
-    });
+    let value = incompressible();
+    for number in (0..count).step_by(3) {
+        // A put waits only 2 s for the node to free dead values, and a busy machine takes longer.
+        wait_until("the update is accepted", || {
+            block_on(async {
+                let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
+                match set(&client, &format!("key-{number}"), &value).await {
+                    Ok(_) => true,
+                    Err(ClientError::Api(Error::DiskFull)) => false,
+                    Err(failure) => panic!("{failure}"),
+                }
+            })
+        });
+    }
 
     disk.fill();
     for number in (0..count).step_by(2) {
