@@ -87,6 +87,8 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     if !load.is_empty() {
         // The clients of a debug build are too slow to keep a leader busy.
         run::run(&mut cargo(["build", "--release", "--package", "raft-kv-costs"]))?;
+        // It starts its clusters with the programs that are beside it.
+        dist::BINARIES.into_iter().try_for_each(|name| dist::build_binary(name).map(drop))?;
         measure("release", &load)?;
     }
     Ok(())
