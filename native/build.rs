@@ -76,10 +76,9 @@ fn embed() -> io::Result<()> {
 fn build_page(root: &Path, target: &Path, dir: &Path) -> io::Result<()> {
     let mut cargo = Command::new(path_in("CARGO")?);
     cargo.args(["run", "--locked", "--quiet", "--package=xtask", "--", "web", "--into"]).arg(dir);
-    // The settings of the outer build are for another target.
-    for name in ["CARGO_BUILD_TARGET", "CARGO_ENCODED_RUSTFLAGS", "RUSTC_WORKSPACE_WRAPPER"] {
-        cargo.env_remove(name);
-    }
+    // The settings of the outer build, and `build.target` in cargo's files, are for another target.
+    cargo.env("CARGO_BUILD_TARGET", path_in("HOST")?);
+    cargo.env_remove("CARGO_ENCODED_RUSTFLAGS").env_remove("RUSTC_WORKSPACE_WRAPPER");
     let output = cargo.current_dir(root).env("CARGO_TARGET_DIR", target).output()?;
     if output.status.success() {
         return Ok(());

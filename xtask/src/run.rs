@@ -90,6 +90,11 @@ pub(crate) fn skipped(what: &str) -> Result {
 
 /// Returns cargo's target directory, relative to the repository root if it is inside it.
 pub(crate) fn target_dir() -> Result<PathBuf> {
+    if let Some(dir) = env::var_os("CARGO_TARGET_DIR").map(PathBuf::from)
+        && dir.is_absolute()
+    {
+        return Ok(dir);
+    }
     // This program is TARGET/debug/xtask.
     let exe = env::current_exe().map_err(|error| format!("cannot locate xtask: {error}"))?;
     let dir = exe.ancestors().nth(2).ok_or("xtask is not inside a target directory")?;
