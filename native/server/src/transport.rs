@@ -18,6 +18,7 @@ pub(crate) mod handshake;
 pub(crate) mod links;
 pub(crate) mod probe;
 mod proofs;
+mod readiness;
 pub(crate) mod resolver;
 pub(crate) mod source;
 pub(crate) mod state;

@@ -11,10 +11,11 @@ use crate::transport::dial;
 use crate::transport::fencing::Fencing;
 use crate::transport::handshake::introduction;
 use crate::transport::proofs::Proofs;
+use crate::transport::readiness::Readiness;
 use crate::transport::resolver::Resolver;
 use crate::transport::state::{Connection, State, Task, Transport};
 use crate::view::ReplicaView;
-use futures_util::{SinkExt as _, StreamExt as _};
+use futures_util::SinkExt as _;
 use raft_kv_net::clock::Clock;
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket, invalid};
 use raft_kv_protocol::error::Error;
@@ -127,11 +128,11 @@ impl Transport {
                 Output::StaleDirectory => _ = self.stale_directory.set(()),
             }
         }
-        for id in links.ready() {
+        links.ready().for_each(|id| {
             if let Some(waker) = tasks.get_mut(&id).and_then(|task| task.waker.take()) {
                 waker.wake();
             }
-        }
+        });
         if has_changed {
             self.changed.notify_one();
         }
@@ -215,14 +216,15 @@ async fn move_frames(
     id: ConnectionId,
     socket: &mut Socket,
 ) -> ConnectionError {
-    let traffic = transport.metrics.peers.traffic(id.peer);
+    let (traffic, readiness) = (transport.metrics.peers.traffic(id.peer), Readiness::new());
+    let mut is_flushed = false;
     loop {
         let turn = poll_fn(|context| {
             let mut moved = 0;
             while moved < TURN_BYTES {
                 // A packet may call for an acknowledgement, so sending and receiving alternate.
-                let sent = poll_send(transport, id, socket, context)?;
-                let received = poll_receive(transport, id, socket, context)?;
+                let sent = poll_send(transport, id, socket, &mut is_flushed, context)?;
+                let received = poll_receive(transport, id, socket, &readiness, context)?;
                 if sent.is_pending() && received.is_pending() {
                     return Poll::Pending;
                 }
@@ -250,10 +252,14 @@ fn poll_send(
     transport: &Transport,
     id: ConnectionId,
     socket: &mut Socket,
+    is_flushed: &mut bool,
     context: &mut Context<'_>,
 ) -> Poll<Result<usize, ConnectionError>> {
     let closed = |error: tungstenite::Error| ConnectionError::Closed(error.to_string());
-    ready!(socket.poll_flush_unpin(context)).map_err(closed)?;
+    if !*is_flushed {
+        ready!(socket.poll_flush_unpin(context)).map_err(closed)?;
+        *is_flushed = true;
+    }
     let frame = {
         let State { links, tasks, .. } = &mut *transport.lock();
         let frame = links.next_frame(transport.clock.now(), id);
@@ -266,7 +272,7 @@ fn poll_send(
     let message = encode(&frame);
     let bytes = message.len();
     socket.start_send_unpin(message).map_err(closed)?;
-    let _ = socket.poll_flush_unpin(context).map_err(closed)?;
+    *is_flushed = socket.poll_flush_unpin(context).map_err(closed)?.is_ready();
     Poll::Ready(Ok(bytes))
 }
 
@@ -275,9 +281,10 @@ fn poll_receive(
     transport: &Arc<Transport>,
     id: ConnectionId,
     socket: &mut Socket,
-    context: &mut Context<'_>,
+    readiness: &Readiness,
+    context: &Context<'_>,
 ) -> Poll<Result<usize, ConnectionError>> {
-    let received = ready!(socket.poll_next_unpin(context));
+    let received = ready!(readiness.poll_next(socket, context));
     let Some(message) = websocket::data(received)? else { return Poll::Ready(Ok(0)) };
     let Message::Binary(bytes) = message else { return Poll::Ready(Err(json_error())) };
     let frame = PeerFrame::decode(&bytes).map_err(|error| websocket::undecodable(&bytes, error))?;

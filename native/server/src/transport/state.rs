@@ -19,7 +19,7 @@ use tokio::sync::{Notify, SetOnce, oneshot, watch};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
 /// The size of a connection's read buffer. It is zeroed before every read.
-const READ_BUFFER_BYTES: usize = 32 << 10;
+const READ_BUFFER_BYTES: usize = 16 << 10;
 
 /// The settings of a WebSocket between peers.
 pub(crate) fn socket_config() -> WebSocketConfig {
