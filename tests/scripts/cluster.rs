@@ -320,6 +320,7 @@ impl Cluster {
                 load,
                 send,
                 reply,
+                written: _,
                 watch,
                 jobs,
                 cancelled: _,
@@ -334,7 +335,7 @@ impl Cluster {
                 needs_token_key: _,
                 views: _,
                 stop: _,
-            } = self.replica(id)?.effects_within(now, &mut memory);
+            } = self.replica(id)?.effects_within(now, &mut memory).with_all_replies();
             self.memory = memory;
             if let Some(recall) = recall {
                 self.node(id)?.driver.recall = *recall;

@@ -116,7 +116,7 @@ impl Node {
         if replica.deadline() <= now {
             replica.step(now, Input::Wake);
         }
-        let mut effects = replica.effects_within(now, &mut Unlimited);
+        let mut effects = replica.effects_within(now, &mut Unlimited).with_all_replies();
         let has_results = effects.write.is_some() || !effects.jobs.is_empty();
         driver.accept(&mut effects);
         assert!(!driver.must_load && driver.fetches.is_empty(), "no follower falls behind");

@@ -63,10 +63,10 @@
 //! 2. Execute each `write` in order, and step `Input::Persisted(seq)` only once it is durable.
 //!    Reports are cumulative. A failed fsync must terminate the process, because a retry can
 //!    falsely report success.
-//! 3. Dispatch `send`, `reply` and `events` immediately, in any order and from any thread. Messages
-//!    may be lost, reordered and, unless `Config::no_duplicates` is set, duplicated. `dropped`
-//!    holds large values that are slow to free; a driver with threads should drop them in the
-//!    background.
+//! 3. Dispatch `send`, `reply`, `written` and `events` immediately, in any order and from any
+//!    thread. Messages may be lost, reordered and, unless `Config::no_duplicates` is set,
+//!    duplicated. `dropped` holds large values that are slow to free; a driver with threads should
+//!    drop them in the background.
 //! 4. Deliver messages that have already arrived before `Input::Wake`. A process resuming from a
 //!    pause must not campaign while the leader's heartbeat is waiting in its socket.
 //! 5. Read the log before [`restore`](Replica::restore). Read the snapshot, at startup or
@@ -117,5 +117,5 @@ pub use replica::{
     Availability, Checked, ClockMessage, Config, Dropped, Effects, Envelope, Fetch, Fetched,
     Freshness, Input, Job, JobKind, JobResult, Leadership, LogRead, LogUpkeep, LoginSetup,
     Overview, PeerBody, QuotaMessage, ReadView, Recall, Replica, SpeedMessage, StateCheckId,
-    StateCheckMessage, Stop, Testimony, Viewed, storage,
+    StateCheckMessage, Stop, Testimony, Viewed, Written, storage,
 };

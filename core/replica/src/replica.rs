@@ -64,6 +64,7 @@ mod ticks;
 mod version;
 mod witness;
 mod writes;
+mod written;
 
 #[cfg(test)]
 mod tests;
@@ -86,6 +87,7 @@ pub use speed_check::SpeedMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 pub use status::Overview;
 pub use witness::{Leadership, Testimony};
+pub use written::Written;
 
 use crate::replica::administration::Administration;
 use crate::replica::authentication::Authentication;
@@ -323,7 +325,7 @@ impl Replica {
     /// Like [`Replica::effects_within`] at the time of the last step, for a driver that has just
     /// stepped the node and does not limit its clients' memory.
     pub fn effects(&mut self) -> Effects {
-        self.effects_within(self.state.now, &mut Unlimited)
+        self.effects_within(self.state.now, &mut Unlimited).with_all_replies()
     }
 
     /// Applies committed entries, completes pending requests, and takes all accumulated effects.

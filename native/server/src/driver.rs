@@ -231,16 +231,10 @@ impl Driver {
         let timer = tokio::time::sleep_until(self.clock.timer(self.replica.deadline()));
         tokio::pin!(timer);
         while self.fatal.check().is_ok() {
-            // Send to the peers before starting the local write, since their path takes longer.
-            let mut urgent = self.replica.urgent_effects();
-            let write = urgent.write.take();
-            let has_messages = !urgent.send.is_empty();
-            self.execute(urgent);
-            if has_messages {
-                yield_to_ready_tasks().await;
-            }
-            if let Some(write) = write {
-                self.writer.write(write);
+            // The peers and the disk need not wait for what the replica has to do.
+            if self.replica.deadline() <= self.clock.now() {
+                let urgent = self.replica.urgent_effects();
+                self.execute_sending_first(urgent).await;
             }
             let effects = self.replica.effects_within(self.clock.now(), &mut self.clients);
             let stop = effects.stop;
@@ -253,7 +247,7 @@ impl Driver {
             let overview = self.replica.overview();
             let status = overview.store;
             self.shared.view.publish_overview(overview);
-            self.execute(effects);
+            self.execute_sending_first(effects).await;
             if self.replica.has_complete_state() {
                 let settings = &self.shared.settings;
                 self.quota_log.update(status, settings);
@@ -299,6 +293,18 @@ impl Driver {
                 }
                 self.shared.transport.update_links(Links::wake);
             }
+        }
+    }
+
+    /// Sends to the peers before starting the local write, since their path takes longer.
+    async fn execute_sending_first(&mut self, mut effects: Effects) {
+        let (write, has_messages) = (effects.write.take(), !effects.send.is_empty());
+        self.execute(effects);
+        if has_messages {
+            yield_to_ready_tasks().await;
+        }
+        if let Some(write) = write {
+            self.writer.write(write);
         }
     }
 
@@ -440,7 +446,7 @@ impl Driver {
         }
     }
 
-    /// Executes the replica's effects. Never blocks.
+    /// Executes the replica's effects, except for their write. Never blocks.
     fn execute(&mut self, effects: Effects) {
         let now = self.clock.now();
         let Shared { limits, budget, metrics, .. } = &self.shared;
@@ -451,10 +457,11 @@ impl Driver {
         };
         self.shared.observers.publish(&mut self.next_report, &effects, now, build_report);
         let Effects {
-            write,
+            write: _,
             load,
             send,
             mut reply,
+            written,
             views,
             watch,
             jobs,
@@ -494,17 +501,15 @@ impl Driver {
         if let Some(meta) = load {
             self.load(Some(StoredState::of(&self.writer.dir, *meta)));
         }
-        if let Some(write) = write {
-            self.writer.write(write);
-        }
         self.shared.transport.update_links(|links, now| links.send(now, &self.replica, send));
         for (barrier, view) in views {
             self.shared_reads.answer(barrier, view, &self.shared.inbox);
         }
-        if !reply.is_empty() {
+        if !reply.is_empty() || !written.is_empty() {
             reply.iter_mut().for_each(|(ticket, response)| self.complete(*ticket, response));
             let observe = |kind, response: &_| self.instruments.on_response(kind, response);
-            self.clients.respond(reply, observe);
+            let delivered = self.clients.respond(reply, written, observe);
+            self.instruments.on_written(delivered);
         }
         for (stream, response) in watch {
             self.clients.send_watched(stream, response);

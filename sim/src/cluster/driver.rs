@@ -110,7 +110,7 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
-        let mut effects = take(replica, now, &mut node.memory);
+        let mut effects = take(replica, now, &mut node.memory).with_all_replies();
         defragment(replica);
         let reads = node.shared_reads.resolve(&mut effects, &mut node.memory);
         self.coverage.sometimes.hit_if(reads.answered > 1, Point::ReadsSharedView);

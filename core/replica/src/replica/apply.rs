@@ -71,6 +71,7 @@ impl Replica {
         if commands.is_empty() {
             self.apply_encoded_batch(id, time, bytes);
         }
+        self.effects.written.reserve(requests.len());
         let mut commands = commands.into_iter();
         for requests in requests.chunks(Store::PREFETCH_BATCH) {
             self.prefetch(&commands.as_slice()[..requests.len()]);

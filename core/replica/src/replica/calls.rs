@@ -76,7 +76,8 @@ impl Calls {
     #[inline]
     pub(super) fn once(&mut self, state: &State, attempt: Attempt) -> Attempt {
         // The network may duplicate a forwarded write, so even a single attempt needs a session.
-        let lacks_session = matches!(attempt.checked.request, Request::Write { session: None, .. });
+        let lacks_session =
+            matches!(attempt.checked.request(), Request::Write { session: None, .. });
         if !lacks_session || state.remote_leader().is_none() {
             return attempt;
         }
@@ -92,7 +93,8 @@ impl Calls {
 
     /// Begins a call that is retried until `deadline`, if it has one.
     fn begin(&mut self, state: &State, attempt: Attempt, deadline: Option<Instant>) -> Attempt {
-        let Attempt { origin, caller, checked: Checked { request, summary } } = attempt;
+        let Attempt { origin, caller, checked } = attempt;
+        let (request, summary) = *checked.0;
         let call = Call::new(request, deadline.unwrap_or(Instant::MAX));
         // Only the leader executes these, so a retry at this node would not help.
         let may_retry = deadline.is_some() && !call.is_at_most_once();
@@ -108,7 +110,7 @@ impl Calls {
         let request = entry.call.attempt(&mut self.sessions, state.raft.inspect().known_commit());
         entry.attempted_at = state.now;
         let (caller, summary) = (entry.caller.clone(), entry.summary);
-        Attempt { origin, caller, checked: Checked { request, summary } }
+        Attempt { origin, caller, checked: Checked(Box::new((request, summary))) }
     }
 
     /// Takes the calls whose [next attempt](Calls::attempt) is due.

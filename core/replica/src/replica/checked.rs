@@ -12,10 +12,10 @@ const SHARED_BYTES_MAX: usize = 8 << 10;
 
 /// A request whose form has been checked and measured.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Checked {
-    pub(super) request: Request,
-    pub(super) summary: Summary,
-}
+pub struct Checked(
+    /// Boxed, because it is moved several times on its way into the replica.
+    pub(super) Box<(Request, Summary)>,
+);
 
 /// The form of a write. Any other request has the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,11 @@ pub(super) struct Summary {
 impl Checked {
     /// The request.
     pub fn request(&self) -> &Request {
-        &self.request
+        &self.0.0
+    }
+
+    pub(super) fn request_mut(&mut self) -> &mut Request {
+        &mut self.0.0
     }
 }
 
@@ -44,7 +48,7 @@ impl From<Request> for Checked {
             Request::Write { write, .. } => Summary::of(write),
             _ => Summary::default(),
         };
-        Self { request, summary }
+        Self(Box::new((request, summary)))
     }
 }
 

@@ -7,6 +7,7 @@ use crate::replica::jobs::Job;
 use crate::replica::message::Envelope;
 use crate::replica::read_view::ReadView;
 use crate::replica::storage::StorageTask;
+use crate::replica::written::Written;
 use raft_kv_consensus::{Compacted, Event, SnapshotMeta};
 use raft_kv_log::wal::{DiskWrite, LogRetention, Snapshot};
 use raft_kv_protocol::api::WatchResponse;
@@ -33,6 +34,9 @@ pub struct Effects {
     pub send: Vec<Envelope>,
     /// Responses to client requests.
     pub reply: Vec<(Ticket, Response)>,
+    /// Further responses, which the driver builds on any thread, or with
+    /// [`Effects::with_all_replies`].
+    pub written: Vec<(Ticket, Written)>,
     /// The state for the reads behind each [barrier](crate::Input::Barrier) that has passed. The
     /// driver answers them at once, on any thread, and then [releases](ReadView::release) it.
     pub views: Vec<(Ticket, ReadView)>,
@@ -68,6 +72,15 @@ pub struct Effects {
     /// Why the node cannot go on. It is repeated for as long as that holds, except in
     /// [urgent](crate::Replica::urgent_effects) effects.
     pub stop: Option<Stop>,
+}
+
+impl Effects {
+    /// Builds the responses of `written`, and moves them to `reply`.
+    pub fn with_all_replies(mut self) -> Self {
+        let written = std::mem::take(&mut self.written).into_iter();
+        self.reply.extend(written.map(|(ticket, written)| (ticket, written.into_response())));
+        self
+    }
 }
 
 /// What the driver must know to keep the log on disk.

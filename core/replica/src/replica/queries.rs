@@ -138,7 +138,7 @@ impl Queries {
         }
     }
 
-    fn add_work(&mut self, flow: Flow, units: usize) {
+    pub(super) fn add_work(&mut self, flow: Flow, units: usize) {
         match self.work.last_mut() {
             Some((last, sum)) if *last == flow => *sum += units,
             _ => self.work.push((flow, units)),

@@ -90,7 +90,7 @@ pub(super) struct NodeCall {
     pub(super) was_late: bool,
 }
 
-/// What a request waits for.
+/// What a request waits for. All that is large is boxed, because a record is moved several times.
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
     /// A call waits for its next attempt.
@@ -102,15 +102,15 @@ pub(super) enum Stage {
     /// An applied write waits for slower replicas, in order to count them.
     Counting(Box<(Applied, Txn)>),
     /// A write was [forwarded](super::forwards) under `ticket`, and waits for the leader.
-    Forwarded { slot: Slot, write: Write, ticket: Ticket },
+    Forwarded { slot: Slot, write: Box<Write>, ticket: Ticket },
     /// The leader has applied that write. The response waits until this node has applied it too, so
     /// that the client's next local read or watch sees it.
-    Confirmed { slot: Slot, write: Write, applied: Applied },
+    Confirmed { slot: Slot, write: Box<Write>, applied: Box<Applied> },
     /// A change of the membership, the leader or the cluster version
     /// [is under way](super::administration).
     Administering,
     /// A linearizable read waits for its [barrier](super::barriers).
-    Reading(ClientRead),
+    Reading(Box<ClientRead>),
     /// A read of the log waits for entries from the disk.
     Fetching,
     /// The [result](super::queries) waits for its turn, for a job, or for memory.

@@ -4,7 +4,6 @@
 use crate::replica::administration::Transfer;
 use crate::replica::admission::{self, OVERLOADED};
 use crate::replica::calls::Attempt;
-use crate::replica::checked::Checked;
 use crate::replica::forwards::Forward;
 use crate::replica::records::{ClientRead, ClientWrite, Origin, Record, Slot, Stage};
 use crate::replica::version::check_write;
@@ -21,7 +20,7 @@ impl Replica {
     #[inline]
     pub(super) fn accept(&mut self, mut attempt: Attempt, is_call: bool) {
         let Self { state, authentication, calls, .. } = self;
-        if let Err(error) = authentication.prepare(state, &mut attempt.checked.request) {
+        if let Err(error) = authentication.prepare(state, attempt.checked.request_mut()) {
             return self.respond(attempt.origin, Err(error));
         }
         let attempt =
@@ -52,7 +51,7 @@ impl Replica {
 
     /// Handles a request from a client, or one forwarded by a peer.
     pub(super) fn attempt(&mut self, Attempt { origin, caller, checked }: Attempt) {
-        let Checked { mut request, summary } = checked;
+        let (mut request, summary) = *checked.0;
         let is_of_client = origin.is_client();
         // In the log, its comparisons would hold up the writes of every node.
         if let Request::Write { write: Write::Txn(txn), .. } = &mut request
@@ -112,7 +111,7 @@ impl Replica {
             _ if is_local => self.serve_read(origin, read),
             Some(leader) => {
                 self.barriers.add(&self.state, leader, origin.id.ticket);
-                self.records.park(origin, Stage::Reading(read));
+                self.records.park(origin, Stage::Reading(Box::new(read)));
             }
             None => self.respond(origin, Err(Error::NotLeader { hint: None })),
         }
@@ -259,7 +258,7 @@ impl Replica {
             compact_revision: self.state.store.compact_revision(),
         });
         // This node derives the write's result from its own store.
-        self.records.park(origin, Stage::Forwarded { slot, write: write.clone(), ticket });
+        self.records.park(origin, Stage::Forwarded { slot, write: write.clone().into(), ticket });
         let request = Box::new(Request::Write { session, write, count_replicas });
         self.send(leader, PeerBody::Forward { ticket, term, caller, request, flow });
     }

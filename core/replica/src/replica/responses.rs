@@ -9,7 +9,7 @@ use crate::replica::records::{ClientRead, ClientWrite, Origin, Record, RequestId
 use crate::replica::storage::CloneHolder;
 use crate::replica::version::check_write;
 use crate::replica::writes::Waiting;
-use crate::replica::{PeerBody, ReadView, Replica};
+use crate::replica::{PeerBody, ReadView, Replica, Written};
 use raft_kv_consensus::{Entry, Hint};
 use raft_kv_log::wal::LogRange;
 use raft_kv_protocol::api::{Command, LeaseInfo, Outcome, Read, Write};
@@ -27,7 +27,7 @@ impl Replica {
         while let Some(tickets) = self.barriers.take_passed(self.state.applied.index) {
             for tickets in tickets.chunks(Store::PREFETCH_BATCH) {
                 let key = |ticket: &Ticket| match &self.records.get(*ticket)?.stage {
-                    Stage::Reading(ClientRead::Read(_, read)) => read.key(),
+                    Stage::Reading(read) if let ClientRead::Read(_, read) = &**read => read.key(),
                     _ => None,
                 };
                 self.state
@@ -37,7 +37,7 @@ impl Replica {
                     if let Some(Record { origin, stage: Stage::Reading(read) }) =
                         self.records.take(*ticket)
                     {
-                        self.serve_read(origin, read);
+                        self.serve_read(origin, *read);
                     }
                 }
             }
@@ -145,7 +145,7 @@ impl Replica {
 
     /// Responds to a write that has been applied. A client gets the full reply.
     #[inline]
-    pub(super) fn complete_write(&mut self, origin: Origin, applied: Applied, write: Write) {
+    pub(super) fn complete_write(&mut self, mut origin: Origin, applied: Applied, write: Write) {
         if let RequestId { peer: Some(node), ticket } = origin.id {
             return self.send(node, PeerBody::Forwarded { ticket, response: Ok(applied) });
         }
@@ -155,7 +155,14 @@ impl Replica {
         let response = match (applied.outcome, write) {
             (Outcome::Txn(outcome), Write::Txn(txn)) => {
                 let receipt = outcome.receipt(applied.index, applied.replicas);
-                return self.run_query(origin, Query::TxnResult(txn, outcome, receipt));
+                if !Written::suits(&txn, &outcome) {
+                    return self.run_query(origin, Query::TxnResult(txn, outcome, receipt));
+                }
+                self.work.0 += 1;
+                self.queries.add_work(origin.flow, 1);
+                self.calls.end(&mut origin);
+                let written = Written { txn, outcome, receipt };
+                return self.effects.written.push((origin.id.ticket, written));
             }
             // The outcome is the cached one of a different kind of write with the same digest.
             (Outcome::Txn(_), _) | (_, Write::Txn(_)) => Err(Error::SequencePassed),
@@ -196,7 +203,8 @@ impl Replica {
         match response {
             Ok(applied) => {
                 self.forwards.confirm(forward, applied.index);
-                self.records.park(origin, Stage::Confirmed { slot, write, applied });
+                self.records
+                    .park(origin, Stage::Confirmed { slot, write, applied: applied.into() });
             }
             Err(error) => {
                 let error = forwards::failure(error, self.state.config.no_duplicates);
@@ -225,7 +233,7 @@ impl Replica {
             if is_applied || is_blocked {
                 let (index, term) = self.state.acknowledged;
                 self.state.acknowledged = (index.max(applied.index), term.max(forward.leader.1));
-                self.complete_write(origin, applied, write);
+                self.complete_write(origin, *applied, *write);
             } else {
                 self.respond(origin, Err(Error::OutcomeUnknown));
             }

@@ -259,8 +259,8 @@ impl Writes {
         }
         // A lane's own writes count twice, which leaves room for the other lanes.
         // On a slow link the window shrinks, because renewals queue behind all that is in it.
-        let slowdown = state.raft.inspect().commit_slowdown().clamp(1, SLOWDOWN_MAX);
-        (!is_guaranteed && total + own > window / slowdown).then_some(Wait::Window)
+        let slowdown = || state.raft.inspect().commit_slowdown().clamp(1, SLOWDOWN_MAX);
+        (!is_guaranteed && total + own > window / slowdown()).then_some(Wait::Window)
     }
 
     /// Whether `write` adds to what only a checkpoint can free, and its lane has added enough.

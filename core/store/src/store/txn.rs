@@ -39,14 +39,13 @@ pub(super) struct Plan<'a> {
 }
 
 /// Replays a [`TxnOutcome`] against the history.
-struct OutcomeReader {
+struct OutcomeReader<'a> {
+    /// `None` if it has yet to apply the transaction.
+    store: Option<&'a Store>,
     /// The remaining bits of [`TxnOutcome::path`].
     path: u128,
     /// The transaction's next change.
     position: Position,
-    changed: bool,
-    /// Whether the store has yet to apply the transaction.
-    is_ahead: bool,
     /// Whether every branch so far has had exactly one operation.
     is_single: bool,
     /// No further range is read after this much work.
@@ -294,81 +293,18 @@ impl Store {
         outcome: TxnOutcome,
         budget: &mut WorkBudget,
     ) -> Result<TxnResult, ReadError> {
-        let TxnOutcome { revision, changed, path, .. } = outcome;
-        let is_ahead = revision > self.revision();
-        let position = Position::start_of(if changed { revision } else { revision.next() });
+        let store = Some(self).filter(|_| outcome.revision <= self.revision());
         let work_max = budget.spent() + EXTRA_WORK_MAX + OVERLAP_MAX * self.scan_work();
-        let mut replay =
-            OutcomeReader { path, position, changed, is_ahead, is_single: true, work_max, outcome };
-        self.replay(txn, &mut replay, budget)
+        OutcomeReader::new(store, outcome, work_max).replay(txn, budget)
     }
 
-    fn replay(
-        &self,
-        txn: &Txn,
-        replay: &mut OutcomeReader,
-        budget: &mut WorkBudget,
-    ) -> Result<TxnResult, ReadError> {
-        let succeeded = replay.path & 1 == 1;
-        replay.path >>= 1;
-        replay.is_single &= txn.branch(succeeded).len() == 1;
-        let before = replay.position.revision.prev();
-        let is_ahead = replay.is_ahead;
-        let check_intact = |revision: Revision| {
-            let is_missing = is_ahead || revision < self.mvcc.floor();
-            if is_missing { Err(Error::OutcomeUnknown) } else { Ok(()) }
-        };
-        let mut results = Vec::with_capacity(txn.branch(succeeded).len());
-        for op in txn.branch(succeeded) {
-            budget.spend(1)?;
-            results.push(match op {
-                Op::Range(range) => {
-                    check_intact(range.revision.unwrap_or(before))?;
-                    if budget.spent() > replay.work_max {
-                        return Err(replay.outcome.omitted().into());
-                    }
-                    OpResult::Range(self.mvcc.range(
-                        range,
-                        replay.position,
-                        &self.values,
-                        budget,
-                    )?)
-                }
-                Op::Put(put) => {
-                    let mut previous = None;
-                    if put.previous {
-                        check_intact(before)?;
-                        budget.spend_bytes(put.key.len())?;
-                        let change = self.mvcc.history().get(replay.position);
-                        // A retry with a forged digest can differ from what was executed.
-                        let change =
-                            change.filter(|change| change.new.key.as_bytes() == &put.key[..]);
-                        previous = self.previous_item(change, budget)?;
-                    }
-                    replay.position = replay.position.next();
-                    OpResult::Put { revision: replay.position.last_revision(), previous }
-                }
-                Op::Delete(Delete { previous: false, .. }) if replay.is_single => {
-                    let TxnOutcome { revision, replaced: deleted, .. } = replay.outcome;
-                    replay.position = Position::after(revision);
-                    OpResult::Delete { revision, deleted, previous: Vec::new() }
-                }
-                Op::Delete(delete) => {
-                    if replay.changed {
-                        check_intact(before)?;
-                    }
-                    self.replay_delete(delete, replay, budget)?
-                }
-                Op::Claim { .. } => OpResult::Claim,
-                Op::Txn(nested) => OpResult::Txn(self.replay(nested, replay, budget)?),
-            });
-        }
-        Ok(TxnResult {
-            revision: replay.position.last_revision(),
-            succeeded,
-            results,
-            receipt: None,
-        })
+    /// Like [`Store::txn_result`] on a store that has yet to apply `txn`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutcomeUnknown`] if the result depends on more than the outcome.
+    pub fn txn_result_without_history(txn: &Txn, outcome: TxnOutcome) -> Result<TxnResult, Error> {
+        WorkBudget::unlimited(|budget| OutcomeReader::new(None, outcome, 0).replay(txn, budget))
     }
 
     /// The item that `change` has replaced, if there is one and the result keeps it.
@@ -381,30 +317,97 @@ impl Store {
         let replaced = change.and_then(Change::replaced).filter(|old| budget.keeps(bytes(old)));
         replaced.map(|old| budget.item(&self.values, old)).transpose()
     }
+}
+
+impl<'a> OutcomeReader<'a> {
+    fn new(store: Option<&'a Store>, outcome: TxnOutcome, work_max: usize) -> Self {
+        let TxnOutcome { revision, changed, path, .. } = outcome;
+        let position = Position::start_of(if changed { revision } else { revision.next() });
+        Self { store, path, position, is_single: true, work_max, outcome }
+    }
+
+    /// The store, if it has the transaction and the history from `revision` on.
+    fn store_with(&self, revision: Revision) -> Result<&'a Store, Error> {
+        self.store.filter(|store| revision >= store.mvcc.floor()).ok_or(Error::OutcomeUnknown)
+    }
+
+    fn replay(&mut self, txn: &Txn, budget: &mut WorkBudget) -> Result<TxnResult, ReadError> {
+        let succeeded = self.path & 1 == 1;
+        self.path >>= 1;
+        self.is_single &= txn.branch(succeeded).len() == 1;
+        let before = self.position.revision.prev();
+        let mut results = Vec::with_capacity(txn.branch(succeeded).len());
+        for op in txn.branch(succeeded) {
+            budget.spend(1)?;
+            results.push(match op {
+                Op::Range(range) => {
+                    let store = self.store_with(range.revision.unwrap_or(before))?;
+                    if budget.spent() > self.work_max {
+                        return Err(self.outcome.omitted().into());
+                    }
+                    OpResult::Range(store.mvcc.range(
+                        range,
+                        self.position,
+                        &store.values,
+                        budget,
+                    )?)
+                }
+                Op::Put(put) => {
+                    let mut previous = None;
+                    if put.previous {
+                        let store = self.store_with(before)?;
+                        budget.spend_bytes(put.key.len())?;
+                        let change = store.mvcc.history().get(self.position);
+                        // A retry with a forged digest can differ from what was executed.
+                        let change =
+                            change.filter(|change| change.new.key.as_bytes() == &put.key[..]);
+                        previous = store.previous_item(change, budget)?;
+                    }
+                    self.position = self.position.next();
+                    OpResult::Put { revision: self.position.last_revision(), previous }
+                }
+                Op::Delete(Delete { previous: false, .. }) if self.is_single => {
+                    let TxnOutcome { revision, replaced: deleted, .. } = self.outcome;
+                    self.position = Position::after(revision);
+                    OpResult::Delete { revision, deleted, previous: Vec::new() }
+                }
+                Op::Delete(delete) if self.outcome.changed => {
+                    self.replay_delete(self.store_with(before)?, delete, budget)?
+                }
+                Op::Delete(_) => {
+                    let revision = self.position.last_revision();
+                    OpResult::Delete { revision, deleted: 0, previous: Vec::new() }
+                }
+                Op::Claim { .. } => OpResult::Claim,
+                Op::Txn(nested) => OpResult::Txn(self.replay(nested, budget)?),
+            });
+        }
+        Ok(TxnResult { revision: self.position.last_revision(), succeeded, results, receipt: None })
+    }
 
     /// The next changes belong to this delete for as long as they are tombstones within its range:
     /// a later delete of the transaction finds no keys left there.
     fn replay_delete(
-        &self,
+        &mut self,
+        store: &Store,
         delete: &Delete,
-        replay: &mut OutcomeReader,
         budget: &mut WorkBudget,
     ) -> Result<OpResult, ReadError> {
         let mut deleted = 0;
         let mut previous = Vec::new();
-        for change in self.mvcc.history().iter_from(replay.position) {
+        for change in store.mvcc.history().iter_from(self.position) {
             let position = change.position();
-            let is_own = replay.changed && position == replay.position && !change.new.is_live();
+            let is_own = position == self.position && !change.new.is_live();
             if !is_own || !delete.keys.contains(change.new.key.as_bytes()) {
                 break;
             }
             budget.spend(change.new.work())?;
-            replay.position = position.next();
+            self.position = position.next();
             deleted += 1;
             if delete.previous {
-                previous.extend(self.previous_item(Some(change), budget)?);
+                previous.extend(store.previous_item(Some(change), budget)?);
             }
         }
-        Ok(OpResult::Delete { revision: replay.position.last_revision(), deleted, previous })
+        Ok(OpResult::Delete { revision: self.position.last_revision(), deleted, previous })
     }
 }

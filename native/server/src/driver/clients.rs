@@ -9,7 +9,7 @@ use raft_kv_protocol::api::{Caller, Read, WatchEvent, WatchResponse, Write};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
 use raft_kv_protocol::request::{Request, Response};
-use raft_kv_replica::{Checked, Input};
+use raft_kv_replica::{Checked, Input, Written};
 use raft_kv_store::fair::{Demand, Flow, Holder, Purpose, share_max};
 use raft_kv_store::{Accounts, Framing};
 use std::collections::VecDeque;
@@ -149,28 +149,38 @@ impl Clients {
         abandoned.into_iter().map(|(ticket, recipient)| (ticket, recipient.kind)).collect()
     }
 
-    /// Shows each response to `observe` and delivers it, unless its request was abandoned.
+    /// Responds to the requests that were not abandoned. Shows each of their `responses` to
+    /// `observe`, and returns how many were `written`.
     pub(super) fn respond(
         &mut self,
         responses: Vec<(Ticket, Response)>,
+        written: Vec<(Ticket, Written)>,
         mut observe: impl FnMut(RequestKind, &Response),
-    ) {
-        let mut awaited = 0;
-        let mut deliveries = Vec::with_capacity(responses.len());
-        for (ticket, response) in responses {
-            let Some(recipient) = self.requests.remove(&ticket) else { continue };
-            observe(recipient.kind, &response);
-            awaited += usize::from(recipient.is_awaited);
-            deliveries.push((recipient.responder, response, recipient.reservation));
+    ) -> usize {
+        let mut recipients = Vec::with_capacity(responses.len() + written.len());
+        for (ticket, response) in &responses {
+            let recipient = self.requests.remove(ticket);
+            recipients.push(recipient.inspect(|recipient| observe(recipient.kind, response)));
         }
-        self.inbox.on_responses(awaited);
-        let is_few = deliveries.len() < HANDED_RESPONSES_MIN;
+        recipients.extend(written.iter().map(|(ticket, _)| self.requests.remove(ticket)));
+        self.inbox.on_responses(recipients.iter().flatten().filter(|it| it.is_awaited).count());
+        let written_count = recipients[responses.len()..].iter().flatten().count();
+        let is_few = recipients.len() < HANDED_RESPONSES_MIN;
         let deliver_all = move || {
-            for (responder, response, reservation) in deliveries {
-                deliver(responder, response, reservation);
+            let built = written.into_iter().map(|(_, written)| written.into_response());
+            let responses = responses.into_iter().map(|(_, response)| response).chain(built);
+            for (recipient, response) in recipients.into_iter().zip(responses) {
+                if let Some(Recipient { responder, reservation, .. }) = recipient {
+                    deliver(responder, response, reservation);
+                }
             }
         };
-        if is_few { deliver_all() } else { self.inbox.run_beside_connections(deliver_all) }
+        if is_few {
+            deliver_all();
+        } else {
+            self.inbox.run_beside_connections(deliver_all);
+        }
+        written_count
     }
 
     pub(super) fn open_stream(&mut self, ticket: Ticket, sink: WatchSink) {

@@ -138,6 +138,12 @@ impl Instruments {
         }
     }
 
+    /// Records the success of `count` writes.
+    pub(super) fn on_written(&mut self, count: usize) {
+        self.served[RequestKind::Write as usize] += count as u64;
+        self.writes_pending -= count as u64;
+    }
+
     /// Records the events of one batch of effects, and the state after them.
     pub(super) fn on_effects(&mut self, now: Instant, events: &[Event], raft: &Raft) {
         events.iter().for_each(|event| self.on_event(now, event, raft));

@@ -1,7 +1,7 @@
 //! Writes that share an entry, and reads that share a barrier.
 
 use super::*;
-use raft_kv_protocol::api::{BATCH_VERSION, Session, Settings};
+use raft_kv_protocol::api::{BATCH_VERSION, Op, Put, Session, Settings, Txn};
 use raft_kv_protocol::id::{ClientId, Sequence};
 use raft_kv_protocol::request::Consistency;
 
@@ -99,6 +99,20 @@ fn writes_of_one_entry_have_their_own_revisions_failures_and_retries() {
     let (responses, entries) = Node::at_version(BATCH_VERSION).execute(requests);
     assert_eq!(revisions(&responses), [Some(2), Some(3), None, Some(3), Some(4)]);
     assert_eq!((&responses[2], entries), (&Err(Error::LeaseNotFound), 1));
+}
+
+#[test]
+fn driver_builds_the_responses_that_need_no_store() {
+    let mut node = Node::at_version(BATCH_VERSION);
+    let put = |previous| Op::Put(Put { previous, ..Put::new("a".into(), "value".into()) });
+    let txn = |op| Write::Txn(Txn { success: vec![op], ..Txn::default() });
+    [false, true, false].into_iter().for_each(|previous| node.submit(0, txn(put(previous))));
+    let write = node.replica.effects().write.unwrap();
+    node.step(Input::Persisted(write.seq));
+    let effects = node.replica.effects_within(node.replica.state.now, &mut Unlimited);
+    assert_eq!((effects.reply.len(), effects.written.len()), (1, 2));
+    let responses = Vec::from_iter(effects.with_all_replies().reply.into_iter().map(|it| it.1));
+    assert_eq!(revisions(&responses), [Some(3), Some(2), Some(4)]);
 }
 
 #[test]
