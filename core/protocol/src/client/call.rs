@@ -142,6 +142,11 @@ impl Call {
         request
     }
 
+    /// Ends the call with a success whose reply has yet to be built.
+    pub fn on_success(&mut self) {
+        self.is_unanswered = false;
+    }
+
     /// Handles the response to the latest attempt. Of an earlier attempt, pass only a success.
     pub fn on_response(&mut self, now: Instant, response: Response) -> Next {
         self.is_unanswered = false;

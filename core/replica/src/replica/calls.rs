@@ -67,6 +67,12 @@ impl Calls {
         }
     }
 
+    /// Ends the call of a write that has succeeded, so that its session needs no fencing.
+    pub(super) fn end_with_success(&mut self, origin: &mut Origin) {
+        origin.call.iter_mut().for_each(|entry| entry.call.on_success());
+        self.end(origin);
+    }
+
     /// Forgets the next attempt of a call that was paused `until` then.
     pub(super) fn cancel_retry(&mut self, ticket: Ticket, until: Instant) {
         self.retries.remove(&(until, ticket));

@@ -160,7 +160,7 @@ impl Replica {
                 }
                 self.work.0 += 1;
                 self.queries.add_work(origin.flow, 1);
-                self.calls.end(&mut origin);
+                self.calls.end_with_success(&mut origin);
                 let written = Written { txn, outcome, receipt };
                 return self.effects.written.push((origin.id.ticket, written));
             }

@@ -116,6 +116,29 @@ fn driver_builds_the_responses_that_need_no_store() {
 }
 
 #[test]
+fn next_call_fences_an_abandoned_write_although_another_has_succeeded_since() {
+    let mut node = Node::at_version(BATCH_VERSION);
+    let call = |number| Input::Call {
+        ticket: Ticket(number),
+        flow: Flow::default(),
+        caller: Caller::Anonymous,
+        request: put("a").into(),
+    };
+    let mut first_session_after = |inputs: Vec<Input>| {
+        inputs.into_iter().for_each(|input| node.step(input));
+        node.settle();
+        let log = node.replica.raft().log();
+        let Payload::Command(bytes) = &log.entry(log.last_index()).unwrap().payload else {
+            panic!("the last entry has no command");
+        };
+        Command::decode_all(bytes).unwrap()[0].session.unwrap()
+    };
+    let abandoned = first_session_after(vec![call(1), call(2), Input::Release(Ticket(1))]);
+    let next = first_session_after(vec![call(3)]);
+    assert_eq!((next.client, next.sequence), (abandoned.client, abandoned.sequence.next()));
+}
+
+#[test]
 fn writes_share_no_entry_before_the_upgrade_is_finalized() {
     let (responses, entries) =
         Node::at_version(BATCH_VERSION - 1).execute(vec![put("a"), put("b")]);
