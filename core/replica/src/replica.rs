@@ -421,8 +421,9 @@ impl Replica {
         std::mem::take(&mut self.effects)
     }
 
-    /// The latest time at which the driver must step [`Input::Wake`].
-    pub fn deadline(&self) -> Instant {
+    /// Whether there are entries to apply, or other work on the store that could delay the
+    /// [urgent effects](Self::urgent_effects).
+    pub fn has_work(&self) -> bool {
         let has_work = self.can_apply()
             || self.watchers.has_work(&self.state.store)
             || self.has_garbage()
@@ -430,10 +431,12 @@ impl Replica {
             || self.forwards.has_confirmed(self.state.applied.index)
             || self.spools.has_work()
             || self.queries.has_work();
-        if has_work && !self.state.raft.inspect().is_loading() && !self.is_diverged() {
-            return self.state.now;
-        }
-        if self.storage.has_ready_write() || self.is_defragmenting {
+        has_work && !self.state.raft.inspect().is_loading() && !self.is_diverged()
+    }
+
+    /// The latest time at which the driver must step [`Input::Wake`].
+    pub fn deadline(&self) -> Instant {
+        if self.has_work() || self.storage.has_ready_write() || self.is_defragmenting {
             return self.state.now;
         }
         let deadlines = [

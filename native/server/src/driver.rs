@@ -232,7 +232,7 @@ impl Driver {
         tokio::pin!(timer);
         while self.fatal.check().is_ok() {
             // The peers and the disk need not wait for what the replica has to do.
-            if self.replica.deadline() <= self.clock.now() {
+            if self.replica.has_work() {
                 let urgent = self.replica.urgent_effects();
                 self.execute_sending_first(urgent).await;
             }

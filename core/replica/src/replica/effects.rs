@@ -75,10 +75,10 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Builds the responses of `written`, and moves them to `reply`.
+    /// Builds the responses of `written`, and moves them to the start of `reply`.
     pub fn with_all_replies(mut self) -> Self {
         let written = std::mem::take(&mut self.written).into_iter();
-        self.reply.extend(written.map(|(ticket, written)| (ticket, written.into_response())));
+        self.reply.splice(..0, written.map(|(ticket, written)| (ticket, written.into_response())));
         self
     }
 }

@@ -40,7 +40,9 @@ pub(crate) async fn serve_peer(
                     on_admitted();
                     socket.get_mut().connection_mut().outlive_certificate();
                     meter::remove(&mut socket);
-                    return connection.serve(socket).await;
+                    // The caller's task also waits for an eviction, from which a peer is exempt.
+                    tokio::spawn(connection.serve(socket));
+                    return;
                 }
                 Ok(None) => {
                     let version = version.min(VERSION);

@@ -262,8 +262,12 @@ fn poll_send(
     }
     let frame = {
         let State { links, tasks, .. } = &mut *transport.lock();
+        let task = tasks.get_mut(&id);
+        if task.as_ref().is_some_and(|task| task.waker.is_some()) {
+            return Poll::Pending;
+        }
         let frame = links.next_frame(transport.clock.now(), id);
-        if let Some(task) = tasks.get_mut(&id).filter(|_| frame.is_none()) {
+        if let Some(task) = task.filter(|_| frame.is_none()) {
             task.waker = Some(context.waker().clone());
         }
         frame

@@ -72,6 +72,7 @@ impl Node {
         let before = self.replica.raft().log().last_index();
         requests.into_iter().for_each(|request| self.submit(0, request));
         self.settle();
+        self.replies.sort_by_key(|(ticket, _)| *ticket);
         let responses = self.replies.drain(..).map(|(_, response)| response).collect();
         (responses, self.replica.raft().log().last_index().0 - before.0)
     }
@@ -112,7 +113,7 @@ fn driver_builds_the_responses_that_need_no_store() {
     let effects = node.replica.effects_within(node.replica.state.now, &mut Unlimited);
     assert_eq!((effects.reply.len(), effects.written.len()), (1, 2));
     let responses = Vec::from_iter(effects.with_all_replies().reply.into_iter().map(|it| it.1));
-    assert_eq!(revisions(&responses), [Some(3), Some(2), Some(4)]);
+    assert_eq!(revisions(&responses), [Some(2), Some(4), Some(3)]);
 }
 
 #[test]
