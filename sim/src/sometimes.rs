@@ -161,7 +161,7 @@ points! {
     InitialIncarnationsRecorded 3: "a leader recorded the incarnations of the initial members",
     MemberLost 5: "a leader detected that a member had lost its data",
     MemberReadmitted 10: "a member that had lost its data became a voter again",
-    UninitializedNotAdmitted 20: "an uninitialized node was told that it is not admitted",
+    UninitializedNotAdmitted 60: "an uninitialized node was told that it is not admitted",
     VoteRejectedNotAdmitted 10: "an unadmitted node was asked for its vote",
     ElectedWithoutLost 10: "a leader was elected while a voter had lost its data",
 
