@@ -293,7 +293,7 @@ impl Store {
         outcome: TxnOutcome,
         budget: &mut WorkBudget,
     ) -> Result<TxnResult, ReadError> {
-        let store = Some(self).filter(|_| outcome.revision <= self.revision());
+        let store = (outcome.revision <= self.revision()).then_some(self);
         let work_max = budget.spent() + EXTRA_WORK_MAX + OVERLAP_MAX * self.scan_work();
         OutcomeReader::new(store, outcome, work_max).replay(txn, budget)
     }
