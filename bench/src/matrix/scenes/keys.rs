@@ -45,7 +45,7 @@ pub(super) fn request() -> Scene {
     }
 }
 
-/// Reads of a store in which half of the keys have changed since [`filled`], and 100 other keys
+/// Reads of a store in which half of the keys have changed since it was filled, and 100 other keys
 /// have one version for every 500 keys.
 pub(super) fn range() -> Scene {
     /// The revision at which all keys existed.
