@@ -184,12 +184,14 @@ fn wasm_lints() -> Result {
     run::run(&mut clippy(&["--package", "raft-kv-web", "--target", tools::WASM]))
 }
 
-/// Type-checking needs none of the dependencies' C code, so `true` stands in for its compiler.
+/// Type-checking needs none of the dependencies' C code, so `true` stands in for its compiler. The
+/// benchmark is left out, because it measures the nodes through interfaces that only Linux has.
 fn macos_lints() -> Result {
     const MACOS: &str = "aarch64-apple-darwin";
     tools::rust_target(MACOS)?;
     let stand_ins = ["CC", "CXX", "AR"].map(|tool| (format!("{tool}_{MACOS}"), "true"));
-    run::run(clippy(&["--workspace", "--target", MACOS]).envs(stand_ins))
+    let selection = ["--workspace", "--exclude=raft-kv-bench", "--target", MACOS];
+    run::run(clippy(&selection).envs(stand_ins))
 }
 
 /// Always selects the whole workspace, so that features unify the same way and nothing is rebuilt.
