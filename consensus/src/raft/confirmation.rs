@@ -9,8 +9,9 @@
 //! An election therefore needs either a quorum of confirmed voters, or the votes of all voters. In
 //! the second case no log is more up-to-date than the winner's, whatever each has forgotten.
 //!
-//! A sole voter needs the votes of its learners instead. They may have become voters in the part
-//! of the log that it has forgotten, and have committed entries without it.
+//! If a sole voter is unconfirmed, the election needs the votes of all learners too, whichever
+//! member campaigns. They may have become voters in the part of the log that it has forgotten, and
+//! have committed entries without it.
 //!
 //! A node is confirmed when it wins an election, when it has caught up with a leader, or by
 //! [`Hint::Confirm`](crate::Hint::Confirm).
@@ -40,8 +41,10 @@ impl Raft {
     /// The members whose votes this node asks for.
     pub(super) fn electorate(&self) -> Vec<NodeId> {
         let configuration = self.configuration();
-        let is_alone = configuration.all_voters().all(|voter| voter == self.id());
-        if is_alone && self.unconfirmed.is_some() {
+        // Only its reply tells whether another node is unconfirmed.
+        let may_be_unconfirmed = |voter: NodeId| voter != self.id() || self.unconfirmed.is_some();
+        let has_sole_voter = configuration.all_voters().count() == 1;
+        if has_sole_voter && configuration.all_voters().all(may_be_unconfirmed) {
             configuration.members.keys().copied().collect()
         } else {
             configuration.all_voters().collect()
