@@ -42,6 +42,7 @@ mod validity;
 mod value_files;
 mod view;
 mod violation;
+mod votes;
 mod watches;
 
 pub use evidence::Stamp;
@@ -67,13 +68,14 @@ use crate::checker::order::Order;
 use crate::checker::responses::Responses;
 use crate::checker::state::Reference;
 pub(crate) use crate::checker::violation::ensure;
+use crate::checker::votes::Votes;
 use crate::checker::watches::Watches;
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
 use crate::sometimes::{Point, Sometimes};
 pub(crate) use plans::PlanReport;
 use raft_kv_consensus::internal::ChunkedVec;
-use raft_kv_consensus::{Body, Configuration, Durable, Entry, Event, Message};
+use raft_kv_consensus::{Configuration, Durable, Entry, Event, Message};
 use raft_kv_protocol::api::{Caller, WatchEvent, WatchRequest, WatchResponse, Write};
 use raft_kv_protocol::config::{Limits, Timing};
 use raft_kv_protocol::error::Error;
@@ -93,9 +95,7 @@ pub struct Checker {
     limits: Limits,
     initial_config: Configuration,
     leaders: BTreeMap<Term, NodeId>,
-    /// Granted votes: `(term, voter, candidate's incarnation)` to `(candidate, voter's
-    /// incarnation)`.
-    votes: BTreeMap<(Term, NodeId, Incarnation), (NodeId, Incarnation)>,
+    votes: Votes,
     chains: Chains,
     committed: ChunkedVec<Committed>,
     reference: Reference,
@@ -165,7 +165,7 @@ impl Checker {
         Self {
             initial_config,
             leaders: BTreeMap::new(),
-            votes: BTreeMap::new(),
+            votes: Votes::default(),
             chains: Chains::default(),
             committed: ChunkedVec::default(),
             reference: Reference::new(limits.clone()),
@@ -675,18 +675,10 @@ impl Checker {
             format!("nodes {leader} and {node} both lead term {term} (§5.2)")
         })?;
         let own = tracked.disk.hard_state;
-        let voted = |voter| {
-            if voter == node {
-                own.term > term || own.vote == Some(node)
-            } else {
-                self.votes.get(&(term, voter, tracked.incarnation)).is_some_and(
-                    |(candidate, incarnation)| {
-                        *candidate == node && !view.configuration.is_unadmitted(voter, *incarnation)
-                    },
-                )
-            }
-        };
-        ensure(membership::has_quorum(view.configuration, voted), Property::VoteRule, || {
+        let has_own_vote = own.term > term || own.vote == Some(node);
+        let candidate = (node, tracked.incarnation);
+        let has_won = self.votes.elect(candidate, term, has_own_vote, view.configuration);
+        ensure(has_won, Property::VoteRule, || {
             format!("node {node} leads term {term} without the votes of a quorum (§5.2)")
         })?;
         // By Log Matching, it is enough to check the last entry committed in an earlier term.
@@ -905,15 +897,7 @@ impl Checker {
         };
         promises::check_message(view, disk, to, message)?;
         bounds::check_message(view, transfers, to, message, &self.limits)?;
-        if let Body::RequestVoteReply {
-            election_term: term,
-            pre_vote: false,
-            incarnation: candidate_incarnation,
-            rejection: None,
-        } = message.body
-        {
-            self.votes.insert((term, view.node, candidate_incarnation), (to, *incarnation));
-        }
+        self.votes.record((view.node, *incarnation), to, &message.body);
         Ok(())
     }
 }

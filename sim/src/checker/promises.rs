@@ -5,7 +5,7 @@ use crate::checker::disk_model::DiskModel;
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
-use raft_kv_consensus::{AppendResult, Body, Configuration, Message};
+use raft_kv_consensus::{AppendResult, Body, Configuration, Message, VoteRejection};
 use raft_kv_protocol::api::Receipt;
 use raft_kv_protocol::id::{EntryId, Index, NodeId};
 use raft_kv_protocol::request::Response;
@@ -29,7 +29,12 @@ pub(super) fn check_message(
                 format!("node {node} requests votes, but its disk holds {disk}")
             })
         }
-        Body::RequestVoteReply { election_term, pre_vote: false, rejection: None, .. } => {
+        Body::RequestVoteReply {
+            election_term,
+            pre_vote: false,
+            rejection: None | Some(VoteRejection::Unconfirmed),
+            ..
+        } => {
             let has_voted = durable.term > *election_term || durable.vote == Some(to);
             ensure(has_voted, Property::DurablePromises, || {
                 format!(

@@ -2,6 +2,7 @@
 
 use raft_kv_consensus::{
     Body, Configuration, Durable, Entry, HardState, Log, Member, Message, Payload, Progress,
+    VoteRejection,
 };
 use raft_kv_log::wal::DiskWrite;
 use raft_kv_protocol::api::{
@@ -154,13 +155,30 @@ impl Fixture {
         incarnation: Incarnation,
         term: u64,
     ) -> Check {
+        self.send_vote(voter, candidate, incarnation, term, None)
+    }
+
+    /// Like [`Fixture::vote`], for a voter that is unconfirmed.
+    pub(crate) fn vote_unconfirmed(&mut self, voter: u64, candidate: u64, term: u64) -> Check {
+        let rejection = Some(VoteRejection::Unconfirmed);
+        self.send_vote(voter, candidate, Incarnation(candidate), term, rejection)
+    }
+
+    fn send_vote(
+        &mut self,
+        voter: u64,
+        candidate: u64,
+        incarnation: Incarnation,
+        term: u64,
+        rejection: Option<VoteRejection>,
+    ) -> Check {
         self.write(voter, term, candidate, Vec::new());
         let node = Node { term, vote: candidate, leads: false, ..self.nodes[&voter].clone() };
         let body = Body::RequestVoteReply {
             election_term: Term(term),
             pre_vote: false,
             incarnation,
-            rejection: None,
+            rejection,
         };
         self.step(node, &send_effects(voter, candidate, term, body))
     }

@@ -111,6 +111,40 @@ fn a_learner_does_not_count_towards_an_election() {
 }
 
 #[test]
+fn an_unconfirmed_vote_counts_only_if_all_voters_agree() {
+    let elect = |unconfirmed: &[u64]| {
+        let mut cluster = Fixture::new();
+        for voter in unconfirmed {
+            cluster.vote_unconfirmed(*voter, 1, 5).unwrap();
+        }
+        cluster.write(1, 5, 1, Vec::new());
+        cluster.show(Node { leads: true, ..Node::new(1, 5, &[1]) })
+    };
+    assert_eq!(violated(elect(&[2])), Property::VoteRule);
+    elect(&[2, 3]).unwrap();
+}
+
+#[test]
+fn the_vote_of_an_unconfirmed_sole_voter_counts_only_if_all_learners_agree() {
+    let elect = |learners: &[u64]| {
+        let mut cluster = Fixture::new();
+        for id in [1, 3].map(NodeId) {
+            cluster.configuration.voters.remove(&id);
+            cluster.configuration.learners.insert(id, Goal::Stay);
+        }
+        cluster.bootstrap();
+        cluster.vote_unconfirmed(2, 1, 5).unwrap();
+        for learner in learners {
+            cluster.vote(*learner, 1, 5).unwrap();
+        }
+        cluster.write(1, 5, 1, Vec::new());
+        cluster.show(Node { leads: true, ..Node::new(1, 5, &[1]) })
+    };
+    assert_eq!(violated(elect(&[])), Property::VoteRule);
+    elect(&[3]).unwrap();
+}
+
+#[test]
 fn an_unadmitted_incarnation_does_not_count_towards_an_election() {
     let mut cluster = Fixture::new();
     for id in [1, 2, 3] {
