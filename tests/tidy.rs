@@ -13,7 +13,8 @@ use std::process::Command;
 const TEXT: [&str; 9] = ["rs", "js", "css", "html", "toml", "md", "json", "yml", "script"];
 
 /// Directories that are generated or belong to a tool.
-const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "node_modules"];
+const GENERATED: [&str; 7] =
+    [".git", "target", "raft-data", "dist", "pkg", "node_modules", "native/page"];
 
 #[test]
 fn parts_of_the_replica_cannot_change_it() {
@@ -494,9 +495,8 @@ fn files(extensions: &[&str]) -> Vec<PathBuf> {
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(&dir).expect("a folder can be listed") {
             let path = entry.expect("a folder can be listed").path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if path.is_dir() {
-                if !GENERATED.contains(&name.as_str()) {
+                if !GENERATED.iter().any(|generated| path.ends_with(generated)) {
                     dirs.push(path);
                 }
             } else if path.extension().is_some_and(|kind| extensions.iter().any(|k| kind == *k)) {
