@@ -159,12 +159,14 @@ class Deploy:
         archiver = self.start_archiver_unit()
         until("the write in the archive", lambda: self.archived(archiver.env["ARCHIVE_URL"], "a") == ["b"], SECONDS)
         nodes[2].exec(*cli, "backup", "/var/lib/raft-kv/backup")
-        nodes[2].process.terminate()
-        nodes[2].process.wait()
-        # The runbook restores as the node's user, who cannot write to /var/lib.
+        archiver.stop()
+        for node in nodes:
+            node.process.terminate()
+            node.process.wait()
+        # The runbook stops all nodes, and restores as the node's user, who cannot write to /var/lib.
         nodes[2].exec("raft-kv", "restore", "/var/lib/raft-kv/backup", "--config=/etc/raft-kv/raft-kv.toml", "--replace")
-        for process in archiver, *nodes:
-            process.stop()
+        for node in nodes:
+            node.stop()
         notified("STOPPING=1")
         by_node = allowed_calls(self.run.dir / "state-1/calls", UNIT)
         by_archiver = allowed_calls(self.run.dir / "private-tmp/calls", ARCHIVER_UNIT)
