@@ -83,13 +83,13 @@ pub(crate) fn sort(trace: &mut Trace) {
     // A file that is the concatenation of the nodes' files has to be reordered throughout.
     let moved = trace.steps.windows(2).filter(|pair| rank(&pair[1]) < rank(&pair[0])).count();
     trace.given.real_order = (is_one_file || is_timed) && moved <= trace.steps.len() / 50;
-    link_changed_replies(trace);
+    link_changed_replies(trace, &traffic);
     trace.notes.extend(unmatched_note(trace));
 }
 
 /// Links a reply that was never sent as it arrived to the opposite answer, if its sender has given
 /// that on the same link and in the same term, and it has not arrived.
-fn link_changed_replies(trace: &mut Trace) {
+fn link_changed_replies(trace: &mut Trace, traffic: &[Traffic]) {
     // Two ends that print different optional fields never match, although nothing has changed.
     let shape = |reply: &Message| {
         let has_index = matches!(reply.body, Body::AppendEntriesReply { match_index: Some(_), .. });
@@ -110,8 +110,10 @@ fn link_changed_replies(trace: &mut Trace) {
                 shapes.insert(same, shape(reply));
                 undelivered.entry(same).or_default().extend(received.is_none().then_some(position));
             }
+            // In a cycle, a receive can precede its send.
             Event::Receive { message, sent: None }
-                if shapes.get(&same).is_none_or(|sent| *sent == shape(reply)) =>
+                if traffic[message].latest_send.is_none()
+                    && shapes.get(&same).is_none_or(|sent| *sent == shape(reply)) =>
             {
                 let Some(send) = undelivered.get_mut(&opposite).and_then(Vec::pop) else {
                     continue;

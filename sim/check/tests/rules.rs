@@ -256,6 +256,18 @@ fn reply_arrives_as_it_was_sent() {
     assert_verdict(None, &script(granted, r#""voteGranted":true,"requestTerm":1"#));
 }
 
+/// Threads can print a receive before the send that has caused it.
+#[test]
+fn reply_that_is_printed_before_its_send_has_not_changed() {
+    let script = r#"2 state 1 follower
+        2 send 1 RequestVoteReply 1 "voteGranted":false
+        1 recv 2 RequestVoteReply 1 "voteGranted":true
+        1 send 2 RequestVote 1
+        2 recv 1 RequestVote 1
+        2 send 1 RequestVoteReply 1 "voteGranted":true"#;
+    assert_verdict(None, script);
+}
+
 #[test]
 fn service_is_told_the_index_of_its_command() {
     let script = |index, command| {
