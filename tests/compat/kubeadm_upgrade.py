@@ -87,7 +87,7 @@ class Kubeadm:
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         self.release = unpack("raft-kv-*-linux-*.tar.gz", run.dir)
         images = self.machine.ctr("images", "list", "--quiet").split()
-        (self.image,) = [it for it in images if "raft-kv:" in it]
+        (self.image,) = [it for it in images if it.startswith("docker.io/library/raft-kv:")]
         self.machine.ctr("images", "tag", self.image, f"{REPOSITORY}/etcd:{TAG}")
         self.bin = directory(run.dir / "bin")
         for name in "kubectl", "etcdctl", "etcdutl":
