@@ -4,6 +4,9 @@ use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
 use std::time::Instant;
 
+/// The frames are counted until the search has tried this many seeds.
+const SEEDS: u32 = 200;
+
 /// The minimum number of frames during the search. A responsive page draws hundreds, or a fraction
 /// of that on a busy machine. A blocked page draws none.
 const FRAMES_MIN: u32 = 20;
@@ -42,7 +45,7 @@ fn seed_search_opens_its_result_without_blocking_the_page(page: &Page) {
     search_for("check-fails");
     browser.script("drawn = 0; return ''");
     let deadline = Instant::now() + TIMEOUT;
-    while !browser.text("#search-status").starts_with("Tried 1,") {
+    while seeds_tried(&browser.text("#search-status")) < SEEDS {
         assert!(Instant::now() < deadline, "{}", browser.text("#search-status"));
     }
     let frames: u32 = browser.script("return String(drawn)").parse().unwrap();
@@ -59,4 +62,10 @@ fn seed_search_opens_its_result_without_blocking_the_page(page: &Page) {
 
     let blocked: f64 = browser.script("return String(Math.max(...blocked))").parse().unwrap();
     assert!(blocked <= BLOCKED_MS_MAX, "the page was blocked for {blocked} ms");
+}
+
+/// The count in a status such as "Tried 1,000 seeds", or 0 before the first report.
+fn seeds_tried(status: &str) -> u32 {
+    let count = status.strip_prefix("Tried ").and_then(|rest| rest.split(' ').next());
+    count.map_or(0, |count| count.replace(',', "").parse().unwrap())
 }
