@@ -215,7 +215,8 @@ fn restore_that_has_reached_only_one_node_is_finished_by_a_second_run() {
     let survivor = format!("node 1 at {} has data", cluster.address(1));
     assert!(refused.code == 9 && refused.stderr.contains(&survivor), "{refused:?}");
 
-    assert_eq!(parse(&cli(&cluster, &["restore", &url]))["restored"], true);
+    let second = cli(&cluster, &["restore", &url]);
+    assert_eq!(parse(&second)["restored"], true, "{second:?}\n{}", cluster.transcript());
     assert_eq!(items(&cluster), expected);
 }
 

@@ -112,6 +112,9 @@ struct Restore<'a> {
     uploaded: BTreeMap<&'a str, Bytes>,
     /// Whether any node was told to restore.
     is_committed: bool,
+    /// Whether this command may have made a node restore. That can precede the commit, because a
+    /// prepared node follows a peer that an interrupted command has restored.
+    has_begun: bool,
     deadline: Instant,
     /// The revision of the restored cluster, once it is known.
     revision: Option<Revision>,
@@ -196,12 +199,13 @@ pub(super) async fn run(
         accepted: None,
         uploaded: BTreeMap::new(),
         is_committed: false,
+        has_begun: false,
         deadline: Instant::now() + timeout,
         revision,
         intent: None,
     };
     restore.finish().await?;
-    let is_changed = restore.is_committed;
+    let is_changed = restore.has_begun;
     let is_accepted = restore.accepted.is_some();
     let (revision, intent) = (restore.revision, restore.intent);
     drop(restore);
@@ -247,7 +251,7 @@ impl<'a> Restore<'a> {
                     "{problem}; check that all nodes in --cluster run, and run the command again"
                 );
                 let (code, exit_code) =
-                    if self.is_committed { ("outcome_unknown", 6) } else { ("unreachable", 5) };
+                    if self.has_begun { ("outcome_unknown", 6) } else { ("unreachable", 5) };
                 return Err(CliError::Other { code, message, exit_code });
             }
             // A small restore is over before there is anything to report.
@@ -296,7 +300,7 @@ impl<'a> Restore<'a> {
             let is_ready = |node: &&Node| node.status.not_ready.is_empty();
             if with_data.iter().any(is_ready) {
                 self.revision = revision;
-            } else if !is_late && self.is_committed {
+            } else if !is_late && self.has_begun {
                 return Err(Obstacle::Passing("no restored node is ready".to_owned()));
             }
             return Ok(());
@@ -308,7 +312,7 @@ impl<'a> Restore<'a> {
             if self.args.dry_run {
                 return Ok(());
             }
-            self.order(&plan, &waiting).await?;
+            self.order(&plan, &waiting, !with_data.is_empty()).await?;
         }
         let problem = match list_nodes(waiting.iter().map(|node| node.status.node)) {
             Some(nodes) => format!("the restored data has not reached {nodes}"),
@@ -410,19 +414,26 @@ impl<'a> Restore<'a> {
     }
 
     /// Has all `waiting` nodes receive the file and prepare, and then lets them restore.
-    async fn order(&mut self, plan: &RestorePlan, waiting: &[&Node<'a>]) -> Result<(), Obstacle> {
+    async fn order(
+        &mut self,
+        plan: &RestorePlan,
+        waiting: &[&Node<'a>],
+        has_restored_peer: bool,
+    ) -> Result<(), Obstacle> {
         if !self.is_committed {
             let addresses = waiting.iter().map(|node| node.address);
             let lacking = Vec::from_iter(addresses.filter(|at| !self.uploaded.contains_key(at)));
             if !lacking.is_empty() {
                 self.upload(&lacking).await?;
             }
+            self.has_begun |= has_restored_peer;
             let prepare = |node: &Node| {
                 let checksum = self.uploaded[node.address].clone();
                 RestoreStep::Prepare(Box::new(RestoreOrder { checksum, plan: plan.clone() }))
             };
             self.take_step(waiting, prepare).await?;
             self.is_committed = true;
+            self.has_begun = true;
         }
         // A node executes its order once, however often this is repeated.
         self.take_step(waiting, |_| RestoreStep::Commit(plan.cluster)).await
