@@ -41,9 +41,6 @@ pub(super) fn check(
         Request::Read { consistency: Consistency::Local, .. } if !state.has_complete_state() => {
             Err(Error::Incomplete)
         }
-        Request::Read { consistency: Consistency::Local, .. } => {
-            tracker.check_permissions_age(state, caller)
-        }
         // How a certificate is encoded depends on the cluster version, which is not known yet.
         Request::Write { .. }
             if matches!(caller, Caller::Certificate { .. })

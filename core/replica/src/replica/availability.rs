@@ -7,7 +7,7 @@
 
 use crate::replica::state::State;
 use raft_kv_consensus::{Body, DiskHealth, Message, VoteRejection};
-use raft_kv_protocol::api::{Caller, ROOT};
+use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Index;
 use raft_kv_protocol::time::Instant;
@@ -15,9 +15,6 @@ use std::time::Duration;
 
 /// For how many election timeouts a node without a leader expects an election, as in etcd.
 const GRACE_TIMEOUTS: u32 = 3;
-
-/// For how long a node that has lost touch with its cluster trusts the permissions that it knows.
-const PERMISSIONS_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// What a node can do for its clients. It reports its status in every state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,8 +40,6 @@ pub(super) struct AvailabilityTracker {
     complete_at: Instant,
     /// Whether it has applied what a leader had committed, at any time since its start.
     has_caught_up: bool,
-    /// When it last kept up with a leader, if it has since its start.
-    in_touch_at: Option<Instant>,
     /// A commit index that the node has to apply, and since when it has been free to.
     target: Index,
     target_at: Instant,
@@ -88,28 +83,6 @@ impl AvailabilityTracker {
     /// Whether the node is starting, and does not know `caller` so far.
     pub(super) fn cannot_identify(&self, state: &State, caller: &Caller) -> bool {
         self.is_starting(state) && state.store.auth().require_login(caller).is_err()
-    }
-
-    /// Checks that the node may show keys to `caller` from its own state, whose permissions may be
-    /// outdated. The user root cannot lose any, and needs its keys to rescue a cluster.
-    pub(super) fn check_permissions_age(
-        &self,
-        state: &State,
-        caller: &Caller,
-    ) -> Result<(), Error> {
-        let is_trusted = !state.store.auth().is_enabled()
-            || self.in_touch_at.is_some_and(|at| state.now - at <= PERMISSIONS_AGE_MAX)
-            || caller.name().is_none_or(|name| &**name == ROOT);
-        match is_trusted {
-            true => Ok(()),
-            false if self.is_starting(state) => Err(Error::Incomplete),
-            false => Err(Error::NoQuorum),
-        }
-    }
-
-    #[cfg(test)]
-    pub(super) fn assume_in_touch(&mut self, now: Instant) {
-        self.in_touch_at = Some(now);
     }
 
     /// For how long the node has had no leader.
@@ -172,12 +145,6 @@ impl AvailabilityTracker {
             || (state.raft.inspect().disk_health() == DiskHealth::Hung
                 && !state.is_leader()
                 && state.raft.inspect().known_commit() > state.raft.log().durable());
-        let is_in_touch = state.raft.leader().is_some()
-            && !self.is_behind
-            && !state.raft.inspect().is_unanswered();
-        if is_in_touch && self.has_caught_up {
-            self.in_touch_at = Some(now);
-        }
         let is_left_behind = if is_leaderless { is_cut_off } else { is_behind };
         self.current = if is_out || is_left_behind {
             Availability::Unavailable

@@ -17,8 +17,8 @@ const UNAPPLIED_MAX: u64 = 256;
 /// A larger command is not decoded, because an excerpt is built on the main loop.
 const DECODED_BYTES_MAX: usize = 1 << 10;
 
-/// The entries from `first` on, as `caller` may see them. Without one, they show no key.
-pub(super) fn read(state: &State, caller: Option<&Caller>, first: Index) -> LogExcerpt {
+/// The entries from `first` on, as `caller` may see them.
+pub(super) fn read(state: &State, caller: &Caller, first: Index) -> LogExcerpt {
     let raft = &state.raft;
     let log = state.raft.log();
     let permissions_end = permissions_end(state);
@@ -27,9 +27,7 @@ pub(super) fn read(state: &State, caller: Option<&Caller>, first: Index) -> LogE
         let may_read = |key: &Bytes| {
             // An entry from before a purge may name a key that has been deleted.
             (state.store.last_purge().index..=permissions_end).contains(&index)
-                && caller.is_some_and(|caller| {
-                    state.store.auth().require_read(caller, &KeyRange::Key(key.clone())).is_ok()
-                })
+                && state.store.auth().require_read(caller, &KeyRange::Key(key.clone())).is_ok()
         };
         Some(EntrySummary { index, term: entry.term, content: content(&entry.payload, may_read) })
     };

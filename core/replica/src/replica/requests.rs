@@ -82,8 +82,7 @@ impl Replica {
             Request::Status => self.respond(origin, Ok(Reply::Status(Box::new(self.status())))),
             Request::LogExcerpt { first } => {
                 let caller = caller.at_version(state.cluster_version());
-                let shows_keys = tracker.check_permissions_age(state, &caller).is_ok();
-                let excerpt = excerpt::read(state, shows_keys.then_some(&caller), first);
+                let excerpt = excerpt::read(state, &caller, first);
                 self.respond(origin, Ok(Reply::LogExcerpt(Box::new(excerpt))));
             }
             Request::Change { change, dry_run: true } => {
@@ -318,11 +317,8 @@ impl Replica {
         let can_serve = self.state.has_complete_state()
             && !self.tracker.cannot_identify(&self.state, &caller)
             && self.availability() != Availability::Unavailable;
-        let available = if can_serve {
-            self.tracker.check_permissions_age(&self.state, &caller)
-        } else {
-            Err(self.tracker.unavailable_error(&self.state))
-        };
+        let available =
+            if can_serve { Ok(()) } else { Err(self.tracker.unavailable_error(&self.state)) };
         let limits = &self.state.config.limits;
         let out = &mut self.effects.watch;
         self.watchers.on_request(

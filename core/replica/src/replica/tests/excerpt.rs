@@ -2,7 +2,7 @@
 
 use super::admission::log_with;
 use super::*;
-use raft_kv_protocol::api::{Access, ROOT, Read};
+use raft_kv_protocol::api::{Access, AuthChange, ROOT, RangeResult, Read};
 use raft_kv_protocol::error::AuthError;
 use raft_kv_protocol::request::EntryContent::{self, Delete, Hidden, Other, Put};
 use raft_kv_protocol::request::{Consistency, LogExcerpt};
@@ -14,33 +14,48 @@ fn user(name: &str) -> Caller {
     Caller::User { name: name.into(), password_revision: None }
 }
 
-/// A node that has just lost its leader. Its log gives ann `access` to the prefix `a`, and then has
-/// `writes`.
+/// A node that has just restarted, and has no leader. Its log gives ann `access` to the prefix `a`,
+/// and then has `writes`.
 fn node(access: Access, writes: Vec<Write>, commit: u64) -> Replica {
-    let log = log_with(access).into_iter().chain(writes.into_iter().map(encode));
-    let mut replica = restored(log.collect(), commit);
-    replica.tracker.assume_in_touch(replica.state.now);
+    let as_node = |write| Command::of(Caller::Node, None, write).encode().to_vec();
+    let log = log_with(access).into_iter().chain(writes.into_iter().map(as_node));
+    restored(log.collect(), commit)
+}
+
+/// Whether the key `a` exists, according to a local read by ann.
+fn read_locally(replica: &mut Replica) -> Result<bool, Error> {
+    let request = Request::Read { read: Read::get("a".into()), consistency: Consistency::Local };
+    let (ticket, flow, caller) = (Ticket(1), Flow::default(), user("ann"));
     replica
+        .step(replica.state.now, Input::Client { ticket, flow, caller, request: request.into() });
+    let (_, response) = replica.effects().reply.pop().expect("the node responds at once");
+    Ok(!RangeResult::try_from(response?)?.items.is_empty())
 }
 
 #[test]
-fn node_that_is_cut_off_for_a_minute_shows_keys_only_to_root() {
+fn node_without_a_leader_shows_keys_for_good() {
     let mut replica = node(Access::Read, vec![set("a")], FIRST);
-    let shows = |replica: &mut Replica, name| {
-        let request =
-            Request::Read { read: Read::get("a".into()), consistency: Consistency::Local };
-        let (ticket, flow, caller) = (Ticket(1), Flow::default(), user(name));
-        replica.step(
-            replica.state.now,
-            Input::Client { ticket, flow, caller, request: request.into() },
-        );
-        let is_read = replica.effects().reply.pop().unwrap().1.is_ok();
-        (is_read, contents(replica, user(name), FIRST).unwrap()[0] != Hidden)
-    };
-    assert_eq!(shows(&mut replica, "ann"), (true, true));
-    replica.step(replica.state.now + Duration::from_secs(61), Input::Wake);
-    assert_eq!(shows(&mut replica, "ann"), (false, false));
-    assert_eq!(shows(&mut replica, ROOT), (true, true));
+    for pause in [Duration::ZERO, Duration::from_hours(24)] {
+        replica.step(replica.state.now + pause, Input::Wake);
+        assert_eq!(read_locally(&mut replica), Ok(true));
+        assert_eq!(contents(&mut replica, user("ann"), FIRST), Ok(vec![Put("a".into())]));
+    }
+}
+
+#[test]
+fn restarted_node_shows_no_key_that_was_written_after_the_loss_of_a_permission() {
+    let mut writes = vec![Write::set("b".into(), vec![0; 1 << 20].into(), Condition::Any); 12];
+    writes.extend([Write::Auth(AuthChange::DeleteUser { user: "ann".into() }), set("a")]);
+    let last = FIRST + 13;
+    for commit in last - 2..=last {
+        let mut replica = node(Access::Read, writes.clone(), commit);
+        assert_eq!(read_locally(&mut replica), Err(Error::Incomplete), "during the replay");
+        while !replica.has_complete_state() {
+            let _ = replica.effects();
+        }
+        let expected = (commit == last - 2).then_some(false);
+        assert_eq!(read_locally(&mut replica).ok(), expected, "{commit}");
+    }
 }
 
 fn contents(replica: &mut Replica, caller: Caller, first: u64) -> Result<Vec<EntryContent>, Error> {
