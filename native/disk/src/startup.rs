@@ -11,6 +11,7 @@ pub mod etcd_directory;
 pub mod halt;
 pub mod labels;
 pub mod permission;
+pub mod place;
 pub mod recovery;
 pub mod restored;
 pub mod succession;
