@@ -30,6 +30,7 @@ pub mod identity;
 pub mod log;
 pub mod markers;
 pub mod measurements;
+mod place;
 pub mod quarantine;
 pub mod reports;
 pub mod standalone;

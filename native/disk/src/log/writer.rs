@@ -26,7 +26,7 @@ use crate::log::spares::Preallocator;
 use crate::measurements::Fsyncs;
 use crate::reports::Reports;
 use crate::system::limits::measure_disks;
-use crate::{descriptors, quarantine};
+use crate::{descriptors, place, quarantine};
 use checkpoint::Checkpoint;
 use incoming::Incoming;
 use purge::FinishingPurge;
@@ -283,6 +283,10 @@ impl Writer {
             Some(Ok(())) => {
                 // The log has all that an unfinished checkpoint would have had.
                 self.discard_checkpoint();
+                // A copy from before this stop then has an outdated record, whatever puts it back.
+                if self.check_files().is_ok() {
+                    self.record_place();
+                }
                 self.preallocator.stop();
             }
             Some(Err(error)) => {
@@ -322,6 +326,17 @@ impl Writer {
              original back if it was moved, and start the node again",
             path.display()
         )))
+    }
+
+    /// Records the directory's place with the current segment. The files must have been checked,
+    /// or the record would vouch for a copy that was put there meanwhile.
+    fn record_place(&self) {
+        // After a shutdown on a full disk, the last segment's name may not be durable.
+        if let Some((number, _)) = self.segments.last_key_value()
+            && !self.unsynced.has_new_segment
+        {
+            place::record(self.dir.path(), *number);
+        }
     }
 
     /// Waits for jobs and executes them as one batch. Returns `false` on shutdown.
@@ -579,6 +594,7 @@ impl Writer {
                     .track(Name::Identity, self.dir.path().join(IDENTITY))
                     .map_err(dir_error)?;
             }
+            self.record_place();
         }
         self.wal.on_synced();
         if let Some(files) = unsynced.installed {

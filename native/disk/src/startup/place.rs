@@ -1,116 +1,99 @@
-//! Finds out whether a data directory is a copy.
-//!
-//! Each start records the directory's *place*: facts that the file system keeps about the files,
-//! and that a copy of their content does not carry along. A restart or a power cut changes none of
-//! them. Neither does a disk that is rolled back below the file system, which goes unnoticed.
+//! Finds out whether a data directory is a copy, by comparing its *place* with the one that its
+//! node has recorded at its last start, new segment or stop.
 
-#![expect(clippy::disallowed_types, reason = "a birth time only identifies a file")]
+pub use crate::place::record;
 
 use crate::error::NodeError;
 use crate::files::durable::io_error;
-use crate::files::layout::member;
+use crate::files::layout;
 use crate::files::name::{Name, own_files};
 use crate::markers::Marker;
-use serde::{Deserialize, Serialize};
-use std::fs::{self, File, Metadata};
-use std::io::{self, Write as _};
-use std::os::unix::fs::MetadataExt as _;
+use crate::place::{Place, is_same_mount};
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 use tracing::warn;
 
-/// Whether the data directory `dir` is not in the place that it has recorded.
+/// Whether the data directory `dir` is a copy, or has been overwritten by one. Without a readable
+/// record of its place, it is not.
 ///
 /// # Errors
 /// The directory cannot be read.
 pub fn is_copy(dir: &Path) -> Result<bool, NodeError> {
     let marker = Marker::Place.of(dir);
-    let Some(recorded) = marker.read_json::<Place>() else { return Ok(false) };
-    let present = File::open(marker.path())
-        .and_then(|file| Place::measure(dir, &file, recorded.segment.map(|(number, _)| number)))
-        .map_err(|error| io_error("read", dir, &error))?;
-    Ok(present.differs_from(&recorded))
-}
-
-/// Records the place of the data directory `dir`, whose log ends in this `segment`. Any doubt must
-/// be durable by now. A node with a full disk must start nevertheless.
-pub fn record(dir: &Path, segment: u64) {
-    let fill = |file: &mut File| {
-        let place = Place::measure(dir, file, Some(segment))?;
-        file.write_all(&serde_json::to_vec(&place)?)
-    };
-    if let Err(error) = Marker::Place.of(dir).write_with(fill) {
-        warn!(%error, "cannot record the data directory's place; never start an old copy of it");
+    if !marker.exists()? {
+        return Ok(false);
+    }
+    // A running node may replace the file, so its content and its inode must come from one handle.
+    let read = File::open(marker.path()).and_then(|mut file| {
+        let mut json = Vec::new();
+        file.read_to_end(&mut json)?;
+        Ok((serde_json::from_slice::<Place>(&json)?, file))
+    });
+    match read {
+        Ok((recorded, file)) => match Evidence::gather(dir, &file, &recorded) {
+            Ok(evidence) => Ok(evidence.shows_copy(&recorded)),
+            Err(error) => Err(io_error("read", dir, &error)),
+        },
+        Err(error) => {
+            warn!(%error, "ignoring the file {}", marker.path().display());
+            Ok(false)
+        }
     }
 }
 
-/// Where a data directory is.
-#[derive(Debug, Serialize, Deserialize)]
-struct Place {
-    /// Its canonical path.
-    path: String,
-    /// Its subvolume. A snapshot of one has the same inodes.
-    subvolume: Option<u64>,
-    /// The file that holds this record. Each start creates a new one.
-    marker: Inode,
-    /// The last segment at that start, if it still exists. A tool that copies only changed files
-    /// leaves the marker alone.
-    segment: Option<(u64, Inode)>,
+/// What the file system says about a directory now.
+struct Evidence {
+    place: Place,
+    /// Whether the recorded path leads into the file system that has the directory.
+    is_same_mount: bool,
+    last_segment: Option<u64>,
 }
 
-/// What tells a file from its copy.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Inode {
-    born: Option<std::time::SystemTime>,
-    /// `None` on a file system that may number its files anew at each mount.
-    number: Option<u64>,
-}
-
-impl Place {
-    fn measure(dir: &Path, marker: &File, segment: Option<u64>) -> io::Result<Self> {
-        let is_wanted = |(name, _): &(Name, _)| Some(*name) == segment.map(Name::Segment);
-        let file = own_files(&member(dir))?.find(is_wanted).map(|(_, path)| File::open(path));
-        let inode = file.map(|file| Inode::of(&file?)).transpose()?;
-        let has_snapshots = matches!(file_system(marker)?, BTRFS | ZFS);
+impl Evidence {
+    fn gather(dir: &Path, marker: &File, recorded: &Place) -> io::Result<Self> {
+        let member = layout::files(dir);
+        let segments = own_files(&member)?.filter_map(|(name, _)| match name {
+            Name::Segment(number) => Some(number),
+            _ => None,
+        });
         Ok(Self {
-            path: fs::canonicalize(member(dir))?.to_string_lossy().into_owned(),
-            subvolume: has_snapshots.then_some(rustix::fs::fstatvfs(marker)?.f_fsid),
-            marker: Inode::of(marker)?,
-            segment: segment.zip(inode),
+            place: Place::measure(dir, marker, recorded.segment.map(|(number, _)| number))?,
+            is_same_mount: is_same_mount(Path::new(&recorded.path), &member)?,
+            last_segment: segments.max(),
         })
     }
 
-    fn differs_from(&self, other: &Self) -> bool {
-        let segments = self.segment.zip(other.segment);
-        (&self.path, self.subvolume) != (&other.path, other.subvolume)
-            || self.marker.differs_from(other.marker)
-            || segments.is_some_and(|((_, own), (_, other))| own.differs_from(other))
+    fn shows_copy(&self, recorded: &Place) -> bool {
+        let present = &self.place;
+        let is_same_folder = present.folder.zip(recorded.folder).and_then(|(a, b)| a.is_same(b));
+        // A clone of the device has the same inodes, so only a rename explains another path.
+        let is_renamed = self.is_same_mount && is_same_folder == Some(true);
+        let is_same_subvolume = match present.subvolume_id.zip(recorded.subvolume_id) {
+            Some((present, recorded)) => present == recorded,
+            None => present.subvolume == recorded.subvolume,
+        };
+        (present.path != recorded.path && !is_renamed)
+            || !is_same_subvolume
+            || is_same_folder == Some(false)
+            || present.marker.is_same(recorded.marker) == Some(false)
+            || (recorded.has_reserve && !present.has_reserve)
+            || self.has_other_log(recorded)
+    }
+
+    fn has_other_log(&self, recorded: &Place) -> bool {
+        let Some((number, inode)) = recorded.segment else { return false };
+        // The node itself copies its log into a `--wal-dir`, and may crash before the next record.
+        if recorded.has_wal_dir == Some(false) && self.place.has_wal_dir == Some(true) {
+            return false;
+        }
+        match self.place.segment {
+            Some((_, present)) => present.is_same(inode) == Some(false),
+            // A full disk may have kept the record from following the log, which never goes back.
+            None => self.last_segment.is_some_and(|last| last < number),
+        }
     }
 }
 
-impl Inode {
-    fn of(file: &File) -> io::Result<Self> {
-        let metadata: Metadata = file.metadata()?;
-        let is_stable = matches!(file_system(file)?, BTRFS | EXT | NFS | TMPFS | XFS | ZFS);
-        Ok(Self { born: metadata.created().ok(), number: is_stable.then_some(metadata.ino()) })
-    }
-
-    /// Compares only what both know, because a new kernel may report more. A file system reuses
-    /// numbers, and two files can be born within one tick of its clock.
-    fn differs_from(self, other: Self) -> bool {
-        self.born.zip(other.born).is_some_and(|(own, other)| own != other)
-            || self.number.zip(other.number).is_some_and(|(own, other)| own != other)
-    }
-}
-
-// The types of file systems, from statfs(2) of Linux.
-const BTRFS: u32 = 0x9123_683e;
-const EXT: u32 = 0xef53;
-const NFS: u32 = 0x6969;
-const TMPFS: u32 = 0x0102_1994;
-const XFS: u32 = 0x5846_5342;
-const ZFS: u32 = 0x2fc1_2fc1;
-
-#[allow(clippy::unnecessary_cast, reason = "the field's type depends on the platform")]
-fn file_system(file: &File) -> io::Result<u32> {
-    Ok(rustix::fs::fstatfs(file)?.f_type as u32)
-}
+#[cfg(test)]
+mod tests;

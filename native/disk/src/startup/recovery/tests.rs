@@ -5,6 +5,7 @@ use crate::identity::Origin;
 use crate::log::writer;
 use crate::log::writer::OpenLog;
 use crate::reports::Reports;
+use crate::startup::place;
 use raft_kv_consensus::{Entry, HardState, Payload, SnapshotMeta};
 use raft_kv_log::wal::{DiskWrite, SEGMENT_BYTES, Snapshot, Wal};
 use raft_kv_protocol::id::{EntryId, Incarnation, Index, Term, WriteSeq};
@@ -146,6 +147,16 @@ fn overwrite(file: &Path, offset: u64, bytes: &[u8]) {
     let mut file = File::options().write(true).open(file).unwrap();
     file.seek(SeekFrom::Start(offset)).unwrap();
     file.write_all(bytes).unwrap();
+}
+
+#[test]
+fn writer_records_the_place_of_its_segment() {
+    let directory = used_directory(false);
+    assert_eq!(place::is_copy(directory.path()), Ok(false));
+    let copy = directory.path().join("copy");
+    fs::copy(segment(&directory, 1), &copy).unwrap();
+    fs::rename(copy, segment(&directory, 1)).unwrap();
+    assert_eq!(place::is_copy(directory.path()), Ok(true));
 }
 
 #[test]
@@ -341,7 +352,7 @@ fn new_incarnation_starts_empty_and_quarantines_the_old_files() {
     assert!(names(directory.path(), "spare-").is_empty(), "old records could reappear");
     remove(&opened.dir.quarantined_files().unwrap()).unwrap();
     drop(opened.dir);
-    assert_eq!(names(directory.path(), ""), [IDENTITY]);
+    assert_eq!(names(directory.path(), ""), [IDENTITY, "place"]);
     let again = open(directory.path(), &identity(1));
     assert_eq!(again.identity, next_incarnation().started());
     assert!(again.dir.quarantined_files().unwrap().is_empty());
@@ -548,7 +559,7 @@ fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
     files.iter().for_each(|file| assert_eq!(fs::read(file).unwrap(), b"mine"));
     assert_eq!(
         fs::read_dir(path).unwrap().count(),
-        files.len() + others.len() + [IDENTITY, layout::SNAP].len()
+        files.len() + others.len() + [IDENTITY, layout::SNAP, "place"].len()
     );
 }
 
