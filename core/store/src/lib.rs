@@ -19,9 +19,9 @@ mod store;
 pub mod values;
 
 pub use store::{
-    Accounts, BYTES_PER_UNIT, COMPARED_BYTES_MAX, CancelFlag, Evictions, Framing, Purge, ReadError,
-    SORTED_BYTES_MAX, Store, Unlimited, WorkBudget, auth, capacity, footprint, journal, lease,
-    restore, session, watch,
+    Accounts, Ancestry, BYTES_PER_UNIT, COMPARED_BYTES_MAX, CancelFlag, Evictions, Framing, Purge,
+    ReadError, SORTED_BYTES_MAX, Store, Unlimited, WorkBudget, auth, capacity, footprint, journal,
+    lease, restore, session, watch,
 };
 
 // For the formats and the replica.

@@ -27,7 +27,7 @@
 //! | `references` | Finds the versions that refer to large values |
 //! | `replaced` | Drops the values from the cache that only the history has |
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
-//! | `jump` | The first revision of a restored cluster |
+//! | `jump`, `descent` | The first revision of a restored cluster, and where its data came from |
 //! | `erasure` | Erasing the old values of some keys |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
@@ -40,6 +40,7 @@ pub mod capacity;
 mod changes;
 mod claims;
 mod comparison;
+mod descent;
 mod digest;
 mod erasure;
 mod failure;
@@ -73,11 +74,13 @@ pub use accounts::{Accounts, Unlimited};
 pub use budget::BYTES_PER_UNIT;
 pub use budget::{CancelFlag, ReadError, WorkBudget};
 pub use comparison::COMPARED_BYTES_MAX;
+pub use descent::Ancestry;
 pub use framing::Framing;
 pub use mvcc::search::SORTED_BYTES_MAX;
 
 use crate::store::auth::Auth;
 use crate::store::claims::Claims;
+use crate::store::descent::Descent;
 use crate::store::erasure::Erasures;
 use crate::store::journal::Journal;
 use crate::store::jump::Jump;
@@ -125,6 +128,7 @@ pub struct Store {
     ancestor: Option<Incarnation>,
     /// `None` unless the cluster was restored without an explicit bump.
     jump: Option<Jump>,
+    descent: Option<Descent>,
     /// Local to this node, like garbage.
     history_notes: HistoryNotes,
     sweep: Sweep,

@@ -50,6 +50,10 @@ impl Backup {
         };
         hash.update(&number.to_le_bytes());
         hash.update(&[u8::from(jumps), u8::from(intent == Intent::Copy)]);
+        // Release 0.5 prepares another jump, and so gets another state from the same arguments.
+        if jumps {
+            hash.update(b"descent");
+        }
         hash.update(&[u8::from(self.snapshot.store.auth().is_enabled())]);
         for Member { id, address, .. } in members {
             hash.update(format!("{id}={address},").as_bytes());
@@ -67,7 +71,10 @@ impl Backup {
     ) -> Option<NewCluster> {
         let succession = self.succession(intent);
         let Snapshot { meta: old, store } = self.snapshot;
-        let store = store.restored_with(bump, succession.source)?;
+        let mut store = store.restored_with(bump, succession.source)?;
+        if intent == Intent::Copy {
+            store.mark_as_copy();
+        }
         // The first leader records the incarnations, as in any new cluster. Fixed ones would let a
         // directory that is restored again pass for the one that has voted since.
         let unadmitted = members.iter().map(|member| Member::new(member.id, &member.address));

@@ -334,6 +334,16 @@ impl<'a> Restore<'a> {
                 twice.id
             )));
         }
+        // Each node makes the first state by itself, and releases differ in how.
+        let version = |node: &Node| node.diagnostics.settings.cluster_version_max;
+        if let Some([one, other]) = nodes.array_windows().find(|[a, b]| version(a) != version(b)) {
+            return Err(refuse(format!(
+                "{} and {} run different releases, so nothing was changed; start all nodes with \
+                 the same one",
+                name(one.status.node, one.address),
+                name(other.status.node, other.address)
+            )));
+        }
         let intent = self.args.intent.intent(&self.backup, &members).map_err(|message| {
             let (code, exit_code) = ("intent_unclear", EXIT_IDENTITY);
             Obstacle::Final(CliError::Other { code, message, exit_code })

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// A release that adds a command or a message between nodes, or changes what one does, raises this
 /// number. Release 0.4 has version 3, and the lower numbers were never published.
-pub const CLUSTER_VERSION_MAX: u32 = 6;
+pub const CLUSTER_VERSION_MAX: u32 = 7;
 
 /// The cluster version that has added the agreement on the time, the backfill of the undo history,
 /// and [`Target::AbsentSince`](crate::api::Target::AbsentSince).

@@ -3,9 +3,10 @@
 
 use crate::files::Directory;
 use crate::store::auth::Auth;
+use crate::store::descent::Descent;
 use crate::store::erasure::Erasures;
 use crate::store::journal::Journal;
-use crate::store::jump::REVISION_MAX;
+use crate::store::jump::{RESTORED_VERSION, REVISION_MAX};
 use crate::store::version::{Position, Version, VersionData};
 use crate::store::{Purge, Store};
 use crate::values::{CorruptFile, ValueReader, WriteError};
@@ -56,24 +57,33 @@ impl Store {
         self.leases.renew_all();
         self.auth.discard_token_key();
         self.alarms.clear();
-        self.jump = None;
+        (self.jump, self.descent) = (None, None);
         (self.backups, self.last_purge) = (Backups::default(), Purge::default());
         self.ancestor = self.ancestor.or((parent != Incarnation::UNKNOWN).then_some(parent));
         Some(self)
     }
 
-    /// Does as [`Store::restored`], with either kind of `bump`.
+    /// Does as [`Store::restored`], with either kind of `bump`, and records the store's
+    /// [ancestry](Store::ancestry). A jump raises the cluster version for that.
     pub fn restored_with(self, bump: Bump, parent: Incarnation) -> Option<Self> {
-        match bump {
-            Bump::By(revisions) => self.restored(revisions, parent),
+        let descent = Descent::from(&self, parent);
+        let mut store = match bump {
+            // Without a jump, the release that has made the backup can still run the cluster.
+            Bump::By(revisions) if self.settings.cluster_version < RESTORED_VERSION => {
+                return self.restored(revisions, parent);
+            }
+            Bump::By(revisions) => self.restored(revisions, parent)?,
             Bump::ToClock(after) => {
                 let from = self.written_revision();
                 let revisions = after.0.saturating_sub(self.revision().0).saturating_add(1);
                 let mut store = self.restored(revisions, parent)?;
                 store.await_first_revision(from);
-                Some(store)
+                store
             }
-        }
+        };
+        store.descent = Some(descent);
+        store.settings.cluster_version = store.settings.cluster_version.max(RESTORED_VERSION);
+        Some(store)
     }
 
     /// Writes the files of a first checkpoint to the empty `directory`, within `limits`. The result

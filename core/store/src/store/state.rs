@@ -7,6 +7,7 @@ use crate::checksum::crc32;
 use crate::collections::key::Key;
 use crate::files::Directory;
 use crate::store::auth::{Auth, Cutoffs};
+use crate::store::descent::Descent;
 use crate::store::jump::{Jump, REVISION_MAX};
 use crate::store::lease::{Lease, LeaseClock, Leases};
 use crate::store::mvcc::Mvcc;
@@ -83,6 +84,8 @@ pub enum Part {
     Jump(Jump),
     /// The deleted users, if there are any. It follows the provenance.
     Cutoffs(Cutoffs),
+    /// Where the data of a restored cluster came from. It follows the jump.
+    Descent(Descent),
 }
 
 /// The store's times, [`Store::backups`] and [`Store::ancestor`].
@@ -176,6 +179,7 @@ pub enum Cursor {
     Quota,
     Purge,
     Jump,
+    Descent,
     Provenance,
     Cutoffs,
     Alarm(Alarm),
@@ -229,6 +233,9 @@ impl Store {
 
         let jump = self.jump.filter(|_| *cursor < Cursor::Jump);
         let limits = limits.chain(jump.map(|jump| (Cursor::Jump, Some(Part::Jump(jump)))));
+        let descent = self.descent.as_ref().filter(|_| *cursor < Cursor::Descent).cloned();
+        let limits =
+            limits.chain(descent.map(|descent| (Cursor::Descent, Some(Part::Descent(descent)))));
 
         let provenance = Provenance {
             wall_time: self.wall_time(),
@@ -456,6 +463,7 @@ impl Builder {
             Part::Quota(_) => Cursor::Quota,
             Part::Purge(_) => Cursor::Purge,
             Part::Jump(_) => Cursor::Jump,
+            Part::Descent(_) => Cursor::Descent,
             Part::Provenance(_) => Cursor::Provenance,
             Part::Cutoffs(_) => Cursor::Cutoffs,
             Part::Alarm(alarm) => Cursor::Alarm(*alarm),
@@ -482,6 +490,7 @@ impl Builder {
                 let has_room = self.store.revision().0 <= REVISION_MAX / 2;
                 jump.to.map_or(has_room, |to| to <= self.store.compact_revision())
             }
+            Part::Descent(descent) => self.store.descent.insert(descent).is_valid(),
             Part::Provenance(provenance) => {
                 let Provenance { wall_time, proposed_at, backups, ancestor } = provenance;
                 (self.store.stamps.current.time, self.store.stamps.proposed_at) =

@@ -29,7 +29,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 /// How many objects are read ahead. Each takes up to about 8 MiB.
 const READ_AHEAD: usize = 12;
 
-/// See [`Restored::revision_floor`]. The clock of a revision jump passes this many in a second.
+/// See [`Restored::revision_floor`]. The clock of a revision jump passes this many within 25 s.
 const FLOOR_STEP: u64 = 1_000_000;
 
 /// A state from an archive.

@@ -36,7 +36,7 @@ fn restore_skips_past_the_floor_and_a_snapshot_keeps_the_jump_pending() {
     let mut decoder = Decoder::default();
     decoder.push(&Encoder::new(snapshot, usize::MAX).chunk(0).unwrap().unwrap().0).unwrap();
     let store = decoder.finish().unwrap().store;
-    assert!(store.awaits_first_revision() && store.settings().cluster_version == 4);
+    assert!(store.awaits_first_revision() && store.settings().cluster_version == 7);
     assert_eq!((store.revision(), store.written_revision()), (Revision(51), Revision(4)));
     assert!(!store.restored_with(Bump::By(0), Incarnation(1)).unwrap().awaits_first_revision());
 }
