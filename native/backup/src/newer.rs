@@ -7,7 +7,7 @@ use crate::content::Backup;
 use raft_kv_net::clock::format_time;
 use raft_kv_protocol::id::{ClusterId, Revision};
 use raft_kv_protocol::time::UnixTime;
-use raft_kv_store::Store;
+use raft_kv_store::{Ancestry, Store};
 use std::fmt;
 
 /// Describes old data that has writes which a restore's source lacks. `Display` prints a clause.
@@ -35,12 +35,11 @@ impl Backup {
             // The source has all that was committed (§5.4.1), so this log's tail does not count.
             // The rest can be ahead only if a node has forgotten entries.
             (self.committed_revision.min(old.written_revision()) > new.written_revision(), false)
-        } else {
+        } else if is_same_log {
             let is_ahead = old.written_revision() > new.written_revision();
-            (
-                is_ahead || (is_same_log && has_overwritten_tail(old, source)),
-                has_newer_auth(old, new),
-            )
+            (is_ahead || has_overwritten_tail(old, source), has_newer_auth(old, new))
+        } else {
+            (!source.ancestry().includes(&self.ancestry()), has_newer_auth(old, new))
         };
         let last = |store: &Store| {
             LastWrite(store.written_revision(), store.time_of(store.written_revision()))
@@ -50,6 +49,10 @@ impl Backup {
             old: last(old),
             source: last(new),
         })
+    }
+
+    fn ancestry(&self) -> Ancestry {
+        self.snapshot.store.ancestry(self.snapshot.meta.configuration.cluster_incarnation)
     }
 }
 
@@ -95,8 +98,8 @@ mod tests {
     use super::*;
     use crate::Source;
     use raft_kv_log::wal::Snapshot;
-    use raft_kv_protocol::api::Bump;
     use raft_kv_protocol::api::{AuthChange, Caller, Command, Condition, Write};
+    use raft_kv_protocol::api::{Bump, CLUSTER_VERSION_MAX, Settings};
     use raft_kv_protocol::id::{EntryId, Incarnation};
     use raft_kv_protocol::time::ClusterTime;
 
@@ -161,5 +164,32 @@ mod tests {
         assert_eq!(started.writes_missing_in(&source()), None);
         assert!(with(&started, 2, &[set("b")]).writes_missing_in(&source()).is_some());
         assert!(with(&source(), 1, &[set("b")]).writes_missing_in(&started).is_some());
+    }
+
+    /// The cluster with this `number`, after a restore of `backup` and one write.
+    fn restored(backup: &Backup, bump: Bump, number: u64) -> Backup {
+        let mut restored = Backup { cluster: ClusterId(number), ..backup.clone() };
+        let Snapshot { meta, store } = &mut restored.snapshot;
+        let incarnation = &mut meta.configuration.cluster_incarnation;
+        let parent = std::mem::replace(incarnation, Incarnation(number));
+        *store = store.clone().restored_with(bump, parent).unwrap();
+        with(&restored, number, &[set("restored")])
+    }
+
+    #[test]
+    fn another_cluster_has_only_the_writes_that_it_has_inherited_whatever_its_revision() {
+        let settings = Settings { cluster_version: CLUSTER_VERSION_MAX, ..Settings::default() };
+        let mut first = with(&source(), 1, &[Write::Configure(settings)]);
+        first.snapshot.meta.configuration.cluster_incarnation = Incarnation(1);
+        for bump in [Bump::default(), Bump::By(0), Bump::By(1_000)] {
+            let second = restored(&first, bump, 2);
+            let third = restored(&second, bump, 3);
+            for (old, source) in [(&first, &second), (&first, &third), (&second, &third)] {
+                assert_eq!(old.writes_missing_in(source), None, "{bump:?}");
+                assert!(with(old, 9, &[set("b")]).writes_missing_in(source).is_some(), "{bump:?}");
+                assert!(source.writes_missing_in(old).is_some(), "{bump:?}");
+            }
+            assert!(restored(&first, bump, 4).writes_missing_in(&third).is_some(), "{bump:?}");
+        }
     }
 }
