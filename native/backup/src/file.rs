@@ -156,9 +156,11 @@ impl PartialBackup {
             format!("revision {} in etcd's format, which names no cluster", old.revision)
         } else if old.cluster != new.cluster && new.cluster == Incarnation::UNKNOWN {
             format!("a cluster of raft-kv, at revision {}", old.revision)
+        } else if new.descends_from(&old) {
+            return None;
         } else if old.cluster != new.cluster {
             format!(
-                "another cluster, or of this one before a restore, at revision {}",
+                "another cluster, or of writes that a restore has discarded, at revision {}",
                 old.revision
             )
         } else if old.revision > new.revision {
@@ -314,4 +316,53 @@ fn write_error(path: &Path, error: &io::Error) -> BackupError {
             "check that its directory exists and is writable"
         };
     ErrorKind::Storage.because(format!("cannot write {} ({error}); {advice}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Source;
+    use raft_kv_log::wal::Snapshot;
+    use raft_kv_protocol::api::{Bump, Command, Condition, Write};
+    use raft_kv_protocol::id::{ClusterId, EntryId};
+    use raft_kv_protocol::time::ClusterTime;
+
+    /// `state` after one more write in `cluster`.
+    fn written(state: &Snapshot, cluster: u64) -> Snapshot {
+        let Snapshot { mut meta, mut store } = state.clone();
+        meta.last = EntryId::new(1, meta.last.index.0 + 1);
+        meta.configuration.cluster_incarnation = Incarnation(cluster);
+        let command = Command::new(None, Write::set("key".into(), "value".into(), Condition::Any));
+        store.apply(meta.last.index, ClusterTime(0), &command).1.unwrap();
+        Snapshot { meta, store }
+    }
+
+    fn restored(state: &Snapshot, cluster: u64) -> Snapshot {
+        let parent = state.meta.configuration.cluster_incarnation;
+        let store = state.store.clone().restored_with(Bump::default(), parent).unwrap();
+        written(&Snapshot { meta: state.meta.clone(), store }, cluster)
+    }
+
+    fn replaces(new: &Snapshot, old: &Snapshot) -> bool {
+        let dir = tempfile::tempdir().unwrap();
+        let save = |state: &Snapshot| {
+            let backup = Backup::new(Source::Cluster, ClusterId(1), state.clone());
+            let file = PartialBackup::create(&dir.path().join("nightly")).unwrap();
+            file.save(&backup, Format::RaftKv, &Progress::new(false))
+        };
+        save(old).unwrap();
+        save(new).inspect_err(|error| assert_eq!(error.kind, ErrorKind::Foreign)).is_ok()
+    }
+
+    #[test]
+    fn restored_cluster_replaces_only_a_backup_whose_writes_it_has() {
+        let monday = written(&Snapshot::default(), 1);
+        let tuesday = written(&monday, 1);
+        let second = restored(&tuesday, 2);
+        let third = restored(&written(&second, 2), 3);
+        assert!(replaces(&second, &monday) && replaces(&second, &tuesday));
+        assert!(replaces(&third, &tuesday) && replaces(&third, &second));
+        assert!(!replaces(&restored(&monday, 4), &tuesday) && !replaces(&tuesday, &second));
+        assert!(!replaces(&third, &written(&Snapshot::default(), 9)));
+    }
 }

@@ -12,6 +12,7 @@ use crate::scratch::Scratch;
 use aws_lc_rs::digest::{Context, SHA256};
 use raft_kv_protocol::id::{Incarnation, Revision};
 use raft_kv_store::values::CorruptFile;
+use raft_kv_store::{Ancestry, Store};
 use std::cell::Cell;
 use std::fmt;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -248,11 +249,32 @@ pub(crate) fn decode(
 }
 
 /// The cluster that a backup was made of, and how far that had come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     /// [`Incarnation::UNKNOWN`] in etcd's format.
     pub(crate) cluster: Incarnation,
     pub(crate) revision: Revision,
+    first_cluster: Incarnation,
+    ancestry: Ancestry,
+}
+
+impl Origin {
+    fn of(cluster: Incarnation, store: &Store) -> Self {
+        let first_cluster = store.ancestor().unwrap_or(cluster);
+        Self {
+            cluster,
+            revision: store.revision(),
+            first_cluster,
+            ancestry: store.ancestry(cluster),
+        }
+    }
+
+    /// Whether this cluster was restored from a state that had all the writes of `other`.
+    pub(crate) fn descends_from(&self, other: &Self) -> bool {
+        self.cluster != other.cluster
+            && self.first_cluster == other.first_cluster
+            && self.ancestry.includes(&other.ancestry)
+    }
 }
 
 /// The origin of a file of either format, or `None` if it is no backup that this version can read.
@@ -264,7 +286,7 @@ pub(crate) fn origin(
 ) -> Option<Origin> {
     raft_kv::origin(file).or_else(|| {
         let (backup, _) = decode(file, true, scratch, progress).ok()?;
-        Some(Origin { cluster: Incarnation::UNKNOWN, revision: backup.snapshot.store.revision() })
+        Some(Origin::of(Incarnation::UNKNOWN, &backup.snapshot.store))
     })
 }
 

@@ -23,6 +23,9 @@ const POSITION_MAX: u64 = 1 << 39;
 /// The highest cluster time in microseconds, which leaves the clock room to advance.
 const TIME_MAX: u64 = u64::MAX / 4;
 
+/// The parts of a store that tell its origin end within this many bytes after the first part.
+const ORIGIN_BYTES_MAX: usize = 4 << 10;
+
 /// Encodes a backup up to its checksum; see [`Format::encode`](super::Format::encode).
 pub(super) fn encode<'a>(
     backup: &'a Backup,
@@ -94,15 +97,17 @@ pub(super) fn decode(
 pub(super) fn origin(file: &mut (impl Read + Seek)) -> Option<Origin> {
     BackupHeader::decode(&read_header(file).ok()?)?;
     let (mut decoder, mut buffer) = (Decoder::default(), [0; BLOCK_BYTES as usize]);
-    while decoder.meta().is_none() {
-        let length = file.read(&mut buffer).ok().filter(|length| *length > 0)?;
+    let mut further_bytes = 0;
+    while further_bytes < ORIGIN_BYTES_MAX {
+        let length = file.read(&mut buffer).ok()?;
+        further_bytes += decoder.meta().map_or(0, |_| length);
         // A small snapshot may end within this block, and be followed by the padding.
-        if decoder.push(&buffer[..length]).is_err() {
+        if length == 0 || decoder.push(&buffer[..length]).is_err() {
             break;
         }
     }
     let cluster = decoder.meta()?.configuration.cluster_incarnation;
-    Some(Origin { cluster, revision: decoder.store_mut()?.revision() })
+    Some(Origin::of(cluster, decoder.store_mut()?))
 }
 
 impl Backup {
