@@ -320,6 +320,15 @@ impl Timeline {
     }
 }
 
+/// The timeline that was chosen for a moment.
+pub(crate) struct Choice {
+    pub(crate) timeline: Timeline,
+    /// Name the other timelines, unless a revision has made the choice certain.
+    pub(crate) warnings: Vec<String>,
+    /// Those of them that belong to other clusters.
+    pub(crate) rivals: Vec<TimelineId>,
+}
+
 /// The timelines of an archive, oldest first.
 #[derive(Debug)]
 pub(crate) struct Catalog {
@@ -339,15 +348,11 @@ impl Catalog {
         self.timelines.iter().map(|timeline| timeline.newest.revision).max().unwrap_or_default()
     }
 
-    /// Removes the timeline that has the state at `until`, or else the nearest one. Also returns a
-    /// warning that names the others, unless a revision has made the choice certain.
+    /// Removes the timeline that has the state at `until`, or else the nearest one.
     ///
     /// # Errors
     /// As for [`Catalog::choose`].
-    pub(crate) fn take(
-        mut self,
-        until: Option<Moment>,
-    ) -> Result<(Timeline, Vec<String>), BackupError> {
+    pub(crate) fn take(mut self, until: Option<Moment>) -> Result<Choice, BackupError> {
         let timeline = self.timelines.remove(self.choose(until)?);
         let others = self.timelines.iter().filter(|_| !matches!(until, Some(Moment::Revision(_))));
         let warning = |other: &Timeline| {
@@ -358,8 +363,10 @@ impl Catalog {
                 describe(other.newest)
             )
         };
-        let warnings = others.map(warning).collect();
-        Ok((timeline, warnings))
+        let warnings = others.clone().map(warning).collect();
+        let rivals =
+            others.map(|it| it.id).filter(|id| id.cluster != timeline.id.cluster).collect();
+        Ok(Choice { timeline, warnings, rivals })
     }
 
     /// The position of the timeline that has the state at `until`, or else of the nearest one.

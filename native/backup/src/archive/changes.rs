@@ -1,7 +1,7 @@
 //! Reads the changes of one timeline in pages, as a node does from its own history.
 
 use crate::archive::Archive;
-use crate::archive::catalog::{Timeline, describe};
+use crate::archive::catalog::{Choice, Timeline, describe};
 use crate::archive::failure::Failure;
 use crate::archive::listing::Scope;
 use crate::archive::replay::Cursor;
@@ -68,7 +68,7 @@ impl Archive {
         timeline: Option<&str>,
         since: Option<Moment>,
     ) -> Result<Changes, BackupError> {
-        let (timeline, warnings, _) = self.find(timeline, since).await?;
+        let (Choice { timeline, warnings, .. }, _) = self.find(timeline, since).await?;
         Ok(Changes { archive: self.clone(), timeline, cursor: None, warnings })
     }
 }

@@ -1,11 +1,14 @@
 //! Rebuilds the state of a moment from a full backup and the segments after it.
 
 use crate::archive::bucket::Listed;
-use crate::archive::catalog::{Chain, StoredSegment, Timeline, describe, is_after, nearest};
+use crate::archive::catalog::{
+    Chain, Choice, StoredSegment, Timeline, describe, is_after, nearest,
+};
 use crate::archive::envelope::Unreadable;
 use crate::archive::failure::Failure;
 use crate::archive::full::spill_error;
 use crate::archive::listing::Scope;
+use crate::archive::name::TimelineId;
 use crate::archive::{Archive, name};
 use crate::content::Backup;
 use crate::error::{BackupError, ErrorKind};
@@ -57,6 +60,15 @@ fn check_clocks(moment: Moment, store: &Store, replaced_at: UnixTime) -> Result<
     checked.and(moment.check_written(store.revision())).map_err(|reason| {
         ErrorKind::NotRestorable.because(format!("{reason}; give a --revision instead"))
     })
+}
+
+/// The error for a `copy` that would be restored in place of one of its `rivals`.
+fn unasked_copy(copy: TimelineId, rivals: &[TimelineId]) -> BackupError {
+    let rivals = Vec::from_iter(rivals.iter().map(ToString::to_string)).join(" and ");
+    ErrorKind::Usage.because(format!(
+        "timeline {copy} is of a cluster that was restored as a copy, as in a drill, and the \
+         archive also has {rivals}; compare them with raft-kv inspect, and give one as --timeline"
+    ))
 }
 
 /// The error for a moment that `timeline` does not have.
@@ -132,12 +144,22 @@ impl Archive {
         until: Option<Moment>,
         progress: &Progress,
     ) -> Result<Restored, BackupError> {
-        let (mut timeline, mut warnings, highest_revision) = self.find(timeline, until).await?;
+        let (choice, highest_revision) = self.find(timeline, until).await?;
+        let Choice { mut timeline, mut warnings, rivals } = choice;
+        // Only the state itself tells what its cluster was meant to be.
+        let may_be_drill = |state: &Snapshot| state.store.is_copy() && !rivals.is_empty();
+        let on_state = |state: &Snapshot| match may_be_drill(state) {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        };
         loop {
             let chain = timeline.plan(until).ok_or_else(|| not_restorable(&timeline, until))?;
-            match self.replay(&chain, until, progress, |_| ControlFlow::Continue(())).await {
+            match self.replay(&chain, until, progress, on_state).await {
                 Ok((header, replay)) => {
                     let (stop, snapshot) = (replay.stop(), replay.finish());
+                    if may_be_drill(&snapshot) {
+                        return Err(unasked_copy(timeline.id, &rivals));
+                    }
                     let replaced_at = stop.map(|stop| stop.time).unwrap_or_default();
                     until.map_or(Ok(()), |it| check_clocks(it, &snapshot.store, replaced_at))?;
                     warnings
@@ -158,21 +180,21 @@ impl Archive {
     }
 
     /// The `timeline` of that name, or else the one that has the state at `until`. Also returns
-    /// warnings about the others, and the highest revision of any.
+    /// the highest revision of any.
     pub(crate) async fn find(
         &self,
         timeline: Option<&str>,
         until: Option<Moment>,
-    ) -> Result<(Timeline, Vec<String>, Revision), BackupError> {
+    ) -> Result<(Choice, Revision), BackupError> {
         let (catalog, highest) = self.existing_catalog(timeline, Scope::From(until)).await?;
         let is_partial = catalog.timelines.iter().any(Timeline::is_partial);
-        let (found, warnings) = catalog.take(until)?;
-        if found.plan(until).is_some() || !is_partial {
-            return Ok((found, warnings, highest));
+        let choice = catalog.take(until)?;
+        if choice.timeline.plan(until).is_some() || !is_partial {
+            return Ok((choice, highest));
         }
         // The nearest state that can be restored may be anywhere.
         let (catalog, highest) = self.existing_catalog(timeline, Scope::All).await?;
-        catalog.take(until).map(|(found, warnings)| (found, warnings, highest))
+        Ok((catalog.take(until)?, highest))
     }
 
     /// A segment that continues after the entry `index`, once `merged` has been deleted.

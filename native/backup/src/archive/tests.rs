@@ -11,7 +11,7 @@ use raft_kv_consensus::{Entry, Payload};
 use raft_kv_log::archive::{BackupHeader, encode_segment};
 use raft_kv_log::wal::{Snapshot, snapshot};
 use raft_kv_protocol::api::{
-    ChangeQuery, Command, Condition, KeyRange, Lineage, Moment, Point, Segment, Write,
+    Bump, ChangeQuery, Command, Condition, KeyRange, Lineage, Moment, Point, Segment, Write,
 };
 use raft_kv_protocol::id::{Incarnation, Index, Revision, Term};
 use raft_kv_protocol::time::{ClusterTime, UnixTime};
@@ -379,6 +379,25 @@ async fn the_latest_timeline_is_restored_only_if_the_others_have_certainly_ended
             fixture.archive.restore(Some(&name), None, &Progress::new(false)).await.unwrap();
         assert_eq!(chosen.snapshot, fixture.states[12]);
     }
+}
+
+#[tokio::test]
+async fn a_copy_is_restored_in_place_of_its_source_only_by_name() {
+    let mut fixture = Fixture::new(Keys::default());
+    let store = &mut fixture.states[20].store;
+    *store = store.clone().restored_with(Bump::default(), Incarnation(1)).unwrap();
+    store.mark_as_copy();
+    fixture.timeline = timeline(2);
+    fixture.add_full(20, 30).await;
+    assert_eq!(fixture.restore(None).await.unwrap(), fixture.states[20]);
+
+    fixture.timeline = timeline(1);
+    fixture.add_full(1, 1).await;
+    let error = fixture.restore(None).await.unwrap_err().to_string();
+    assert!(error.contains("as a copy") && error.contains(&timeline(1).to_string()), "{error}");
+    let name = timeline(2).to_string();
+    let named = fixture.archive.restore(Some(&name), None, &Progress::new(false)).await;
+    assert_eq!(named.unwrap().snapshot, fixture.states[20]);
 }
 
 #[tokio::test]
