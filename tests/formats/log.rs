@@ -163,22 +163,28 @@ fn corruption_is_reported_with_its_location() {
             // so it cannot be a torn write.
             let is_alone = newest > 1 && newest_start == HEADER && disk.segments.len() == 1;
             alone += usize::from(is_alone);
-            let replay_with_flip = |segment: u64, byte: usize| {
+            let assert_reported = |segment: u64, byte: usize, expected: ReplayError| {
                 let mut corrupted = disk.clone();
                 corrupted.segments.get_mut(&segment).expect("the segment exists")[byte] ^= 1;
-                corrupted.replay()
+                match corrupted.replay() {
+                    Err(error) => assert_eq!(error, expected),
+                    // Only a segment that the log does not need may be skipped.
+                    Ok(replayed) => {
+                        assert!(replayed.tail.segments[0].0 > segment, "{expected}");
+                        assert_eq!(corrupted.recover(), disk.recover());
+                    }
+                }
             };
             for segment in disk.segments.keys().copied() {
                 if is_alone || (segment, HEADER) != (newest, newest_start) {
-                    assert_eq!(replay_with_flip(segment, 20), Err(ReplayError::Header { segment }));
+                    assert_reported(segment, 20, ReplayError::Header { segment });
                 }
             }
             for (segment, start, _) in run.ops[..step].iter().map(|ops| record(ops)) {
                 let is_newest = (segment, start) == (newest, newest_start);
                 if disk.segments.contains_key(&segment) && (is_alone || !is_newest) {
-                    let (found, offset) =
-                        (replay_with_flip(segment, start + RECORD_HEADER), start as u64);
-                    assert_eq!(found, Err(ReplayError::Record { segment, offset }));
+                    let expected = ReplayError::Record { segment, offset: start as u64 };
+                    assert_reported(segment, start + RECORD_HEADER, expected);
                 }
             }
         }
@@ -195,6 +201,24 @@ fn corruption_is_reported_with_its_location() {
     ] {
         assert_eq!(corruption.to_string(), message);
     }
+}
+
+#[test]
+fn outdated_segments_from_the_first_pass_of_a_copy_are_skipped() {
+    let mut skipped = 0;
+    for run in runs() {
+        for (step, (disk, _)) in run.before.iter().enumerate() {
+            for (first_pass, _) in &run.before[..step] {
+                let mut copy = disk.clone();
+                copy.segments = first_pass.segments.clone();
+                copy.segments.extend(disk.segments.clone());
+                assert_eq!(copy.recover(), disk.recover());
+                let used = copy.replay().expect("the log is intact").tail.segments.len();
+                skipped += copy.segments.len() - used;
+            }
+        }
+    }
+    assert!(skipped > 0, "no run retires a segment");
 }
 
 #[test]

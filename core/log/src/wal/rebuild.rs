@@ -92,7 +92,7 @@ impl Rebuild {
     ///
     /// The segment is corrupt or of another version, or an entry compares a corrupt value.
     pub fn push(&mut self, number: u64, bytes: &[u8]) -> Result<(), ReplayError> {
-        self.replay.push(number, bytes)?;
+        self.replay.push_needed(number, bytes)?;
         for (index, entry) in Vec::from_iter(self.replay.take_committed()) {
             if index == self.state.meta.last.index.next() && index <= self.last {
                 self.state.advance(&entry, &commands_of(&entry)?).map_err(ReplayError::Value)?;

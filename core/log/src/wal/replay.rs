@@ -110,6 +110,9 @@ pub struct Replay {
     early_end: Option<ReplayError>,
     /// Whether a torn write follows the last valid record in its segment.
     has_torn_write: bool,
+    /// What is wrong before the segments that have been replayed since. That is the error to
+    /// report if they do not suffice.
+    skipped: Option<ReplayError>,
     scan: Scan,
 }
 
@@ -134,10 +137,33 @@ impl Replay {
 
     /// Replays the next segment.
     ///
+    /// A copy that was made in two passes can have outdated segments, which the node has retired in
+    /// between. So the replay begins anew after any corruption, and [`Replay::finish`] reports that
+    /// unless the snapshot covers all that precedes. [`Tail::segments`] tells where the log begins.
+    ///
     /// # Errors
     ///
-    /// As for [`replay`].
+    /// If the segment has an unknown format.
     pub fn push(&mut self, number: u64, bytes: &[u8]) -> Result<(), ReplayError> {
+        let corruption = match self.push_needed(number, bytes) {
+            Ok(()) => return Ok(()),
+            Err(error @ ReplayError::Unsupported(_)) => return Err(error),
+            Err(corruption) => corruption,
+        };
+        let is_earlier = match corruption {
+            ReplayError::Header { segment }
+            | ReplayError::Record { segment, .. }
+            | ReplayError::Missing { segment } => segment < number && self.segment_count > 1,
+            _ => false,
+        };
+        // A later corruption says more, unless nothing has been readable since the earlier one.
+        let earlier = self.skipped.take().filter(|_| self.replayed.tail.segments.is_empty());
+        *self = Self { skipped: earlier.or(Some(corruption)), ..Self::new(self.salt) };
+        if is_earlier { self.push(number, bytes) } else { Ok(()) }
+    }
+
+    /// Replays the next segment of a log of which every part is needed.
+    pub(super) fn push_needed(&mut self, number: u64, bytes: &[u8]) -> Result<(), ReplayError> {
         SegmentHeader::check_format(bytes)?;
         let last = std::mem::replace(&mut self.last_segment, number);
         let is_first = self.segment_count == 0;
@@ -219,6 +245,15 @@ impl Replay {
     ///
     /// As for [`replay`].
     pub fn finish(mut self) -> Result<Replayed, ReplayError> {
+        let Some(skipped) = self.skipped.take() else { return self.finish_log() };
+        // Without a snapshot, the log has to begin with the first segment.
+        if self.replayed.snapshot.is_none() {
+            return Err(skipped);
+        }
+        self.finish_log().or(Err(skipped))
+    }
+
+    fn finish_log(mut self) -> Result<Replayed, ReplayError> {
         let tail = &mut self.replayed.tail;
         if let (None, Some((segment, _))) = (&self.early_end, tail.segments.last()) {
             let corruption = ReplayError::Record { segment: *segment, offset: tail.offset };

@@ -208,6 +208,6 @@ fn restart_reads_the_retired_segments_that_follow_a_deleted_one() {
 
 #[test]
 fn first_segment_may_lack_its_header_only_if_it_is_the_first_ever() {
-    let is_accepted = |number| Replay::new(SALT).push(number, &[0; 100]).is_ok();
+    let is_accepted = |number| crate::wal::replay(SALT, &[(number, &[0; 100])]).is_ok();
     assert_eq!([1, 2].map(is_accepted), [true, false]);
 }

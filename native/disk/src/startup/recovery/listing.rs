@@ -48,6 +48,12 @@ impl Listing {
         let first_live = listing.segments.first().map_or(0, |(number, _)| *number);
         let strays = listing.retired.extract_if(.., |(number, _)| *number >= first_live);
         listing.temporary.extend(strays.map(|(_, file)| file));
+        // A copy in two passes can have a segment both under its own name and as the spare that it
+        // has become. Recycling it again would put that name into the pool twice.
+        for (_, segment) in &listing.segments {
+            let spare = segment.with_file_name(name(segment).replace("segment-", "spare-"));
+            listing.temporary.extend(listing.spares.extract_if(.., |file| *file == spare));
+        }
         Ok(listing)
     }
 

@@ -99,10 +99,14 @@ impl RecoveredState {
             replay.push(*number, &bytes).map_err(|error| replay_error(file, error))?;
         }
         let (index, earlier_terms) = replay.take_index();
-        let first_live = listing.segments.first().map_or(0, |(number, _)| *number);
-        let first_kept = listing.retired.first().map_or(first_live, |(number, _)| *number);
-        let log = FoundLog { index, salt: identity.salt, first_kept, first_live };
         let mut replayed = replay.finish().map_err(|error| replay_error(dir.path(), error))?;
+        let first = |segments: &[(u64, PathBuf)]| segments.first().map(|(number, _)| *number);
+        let first_listed = first(&listing.segments).unwrap_or(0);
+        let first_live = replayed.tail.segments.first().map_or(first_listed, |(number, _)| *number);
+        // No retired segment leads up to the log if outdated ones lie between them.
+        let first_kept =
+            first(&listing.retired).filter(|_| first_listed == first_live).unwrap_or(first_live);
+        let log = FoundLog { index, salt: identity.salt, first_kept, first_live };
         let meta = replayed.snapshot.clone();
         let snapshot = meta
             .as_ref()
@@ -153,12 +157,18 @@ impl RecoveredState {
         dir.sync()
     }
 
-    /// Removes what a crash left behind: snapshots that the log does not refer to, and a torn tail.
-    /// Returns a message for the operator if there was a torn tail.
+    /// Removes what a crash or a copy in two passes left behind: snapshots that the log does not
+    /// refer to, segments before its beginning, and a torn tail. Returns a message for the operator
+    /// if there was a torn tail.
     pub(super) fn repair(&self, dir: &DataDir, listing: &Listing) -> io::Result<Option<String>> {
         let kept = self.snapshot.as_ref().map(|snapshot| &snapshot.path);
         for file in listing.snapshots.iter().filter(|file| Some(*file) != kept) {
             fs::remove_file(file)?;
+        }
+        for (number, file) in listing.retired.iter().chain(&listing.segments) {
+            if *number < self.log.first_kept {
+                fs::remove_file(file)?;
+            }
         }
         let tail = &self.replayed.tail;
         if !tail.torn {
