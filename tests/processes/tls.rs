@@ -13,7 +13,9 @@ use raft_kv_etcd_api::etcdserverpb::cluster_client::ClusterClient;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_net::certificates::{self, CA, NODE};
 use raft_kv_net::tls::issue::{Authority, Issued};
-use raft_kv_net::tls::{Connector, KeyPairPem, Pem, PemFiles, Stream};
+use raft_kv_net::tls::{
+    Audience, Connector, KeyPairPem, NodeFiles, NodeTls, Pem, PemFiles, Policy, Stream,
+};
 use raft_kv_protocol::announcement::{Announcement, Intent, Succession};
 use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
 use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, StartId};
@@ -483,6 +485,22 @@ fn ca_is_rotated_without_a_restart() {
     // Only the signal reloads files that have not changed.
     cluster.node(1).signal(Signal::HUP);
     wait_for_reloads(3);
+}
+
+#[test]
+fn expired_certificate_for_clients_is_loaded_at_a_start_but_replaces_no_other() {
+    let (ca, _) = Authority::generate().unwrap();
+    let mut params = foreign("localhost", &[ServerAuth, ClientAuth]);
+    params.not_after = date_time_ymd(2001, 1, 1);
+    let dir = tempfile::tempdir().unwrap();
+    certificates::write_pair(dir.path(), NODE, &ca.sign(params).unwrap()).unwrap();
+    let own = certificates::read_pair(dir.path(), NODE).unwrap();
+    let files = NodeFiles { own, dialing: None, ca: None, crls: Vec::new() };
+    let runtime = runtime::Builder::new_current_thread().build().unwrap();
+    let tls = NodeTls::new(&files, &Policy::default(), Audience::Clients, runtime.handle().clone());
+    let tls = tls.unwrap();
+    assert!(tls.expiry().certificate.remaining_seconds() < 0);
+    assert!(tls.replace(&files).unwrap_err().0.contains("has expired"));
 }
 
 #[test]

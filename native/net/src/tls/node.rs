@@ -68,8 +68,9 @@ impl NodeTls {
     /// not delay the driver.
     ///
     /// # Errors
-    /// A file is malformed, or the certificate has expired, or peers would reject it: it is from
-    /// another CA, is not valid for the host, or lacks a key usage.
+    /// A file is malformed, or peers would reject the certificate: it has expired, is from another
+    /// CA, is not valid for the host, or lacks a key usage. One that is only for clients may have
+    /// expired, because the node can still vote.
     pub fn new(
         files: &NodeFiles,
         policy: &Policy,
@@ -89,8 +90,12 @@ impl NodeTls {
     /// have changed, established connections verify the remote certificate again.
     ///
     /// # Errors
-    /// As for [`NodeTls::new`]. The previous settings then stay in use.
+    /// As for [`NodeTls::new`], or the certificate has expired. The previous settings then stay in
+    /// use.
     pub fn replace(&self, files: &NodeFiles) -> Result<(), TlsError> {
+        if files.own.certificate.certificates()?[0].1.remaining_seconds() < 0 {
+            return Err(unusable(&files.own, &CertificateError::Expired.into()));
+        }
         let old = self.current();
         let new = Arc::new(Loaded::new(files, &old.trust.policy, &self.audience)?);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = new.clone();
@@ -210,9 +215,6 @@ impl Loaded {
         };
 
         let mut chains = files.own.certificate.certificates()?;
-        if chains[0].1.remaining_seconds() < 0 {
-            return Err(unusable(&files.own, &CertificateError::Expired.into()));
-        }
         if let Some(dialing) = &files.dialing {
             chains.extend(dialing.certificate.certificates()?);
         }
