@@ -562,8 +562,8 @@ impl Driver {
                  it a disk like those of the other members"
             )),
             Stop::TooSmall { needed_bytes, .. } => too_small(format!(
-                "its capacity is {capacity_bytes} bytes, and the cluster's is {needed_bytes}; give \
-                 it more memory, or first restart a voter with as little"
+                "its capacity is {capacity_bytes} bytes, and the data needs {needed_bytes}; give \
+                 it more memory, or compact the history and delete keys"
             )),
             Stop::LostValue(corruption) => NodeError::other(format!(
                 "{corruption}, and a logged write compares a value in it; restore a backup, or \

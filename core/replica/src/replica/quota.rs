@@ -1,7 +1,7 @@
 //! Chooses the store's capacity and its quota, and keeps out the nodes that cannot hold it.
 //!
 //! Every member holds the whole store, so the leader proposes the smallest of the voters'
-//! capacities. A learner never lowers it, and is refused if its own is smaller.
+//! capacities. A learner never lowers it, and is refused if its own is too small for the data.
 //!
 //! That is the limit on memory. The one on the disks follows the room that a quorum has for the
 //! data, and the smallest disk of a running voter. The store therefore stops growing before the
@@ -28,6 +28,10 @@ const REPORTS_MAX: usize = 64;
 /// report slightly different amounts of memory.
 const TOLERANCE_DIVISOR: u64 = 16;
 
+/// A learner needs room for this fraction of the data on top, so that the store is not full as soon
+/// as it votes.
+const GROWTH_DIVISOR: u64 = 4;
+
 /// Every change of the disk limit takes an entry. So that limit may be too high by this fraction of
 /// its distance from the store's size, and off either way by this fraction of itself.
 const DISTANCE_DIVISOR: u64 = 8;
@@ -43,7 +47,7 @@ const REPORT_VALIDITY: Duration = Duration::from_secs(3);
 pub enum QuotaMessage {
     /// What a follower's disk can hold.
     Disk(DiskCapacity),
-    /// The leader refuses a learner, whose capacity is below this one of the cluster.
+    /// The leader refuses a learner, whose capacity is below this one, which the data needs.
     Refused(u64),
     /// A follower's own quota in bytes.
     Quota(Option<u64>),
@@ -248,8 +252,12 @@ impl Quotas {
             && let Some((bytes, capacity)) =
                 self.reported_capacity(state, node).zip(state.store.memory_limit())
         {
-            if is_too_small(bytes, capacity) {
-                return Some(QuotaMessage::Refused(capacity));
+            // The history counts, because the limit falls only once the learner is a voter.
+            let taken_bytes = capacity - state.store.footprint().unused_bytes();
+            let needed_bytes =
+                capacity.min(taken_bytes.saturating_add(taken_bytes / GROWTH_DIVISOR));
+            if is_too_small(bytes, needed_bytes) {
+                return Some(QuotaMessage::Refused(needed_bytes));
             }
             // As a voter, it would lower the limit on the disks until the store is full.
             let used_bytes = state.store.footprint().used_bytes();
