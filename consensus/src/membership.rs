@@ -153,7 +153,7 @@ pub enum Change {
     Promote(NodeId),
     /// Removes a voter or learner. The leader may remove itself.
     Remove(NodeId),
-    /// Adds a node as a learner that replaces a voter once it has caught up.
+    /// Adds a node as a learner, unless it is one, that replaces a voter once it has caught up.
     Replace {
         /// The voter to replace.
         node: NodeId,
@@ -251,6 +251,10 @@ impl Configuration {
         let mut next = self.clone();
         match change {
             Change::Add { member, goal } => next.add_learner(member, *goal, members_max)?,
+            Change::Replace { node, by } if self.has_learner(by) => {
+                self.check_voter(*node)?;
+                next.set_goal(by.id, Goal::Replace(*node));
+            }
             Change::Replace { node, by } => {
                 next.add_learner(by, Goal::Replace(*node), members_max)?;
             }
@@ -364,20 +368,37 @@ impl Configuration {
         next
     }
 
+    fn has_learner(&self, member: &Member) -> bool {
+        self.learners.contains_key(&member.id)
+            && self.member_at(&member.address).is_some_and(|found| found.id == member.id)
+    }
+
+    fn check_voter(&self, node: NodeId) -> Result<(), Error> {
+        if self.voters.contains(&node) {
+            Ok(())
+        } else if self.members.contains_key(&node) {
+            Err(Error::NotAVoter(node))
+        } else {
+            Err(Error::NotAMember(node))
+        }
+    }
+
+    fn set_goal(&mut self, learner: NodeId, goal: Goal) {
+        if let Goal::Replace(old) = goal {
+            // The latest replacement request wins.
+            self.cancel_replacement(old, Goal::Stay);
+        }
+        self.learners.insert(learner, goal);
+    }
+
     fn add_learner(
         &mut self,
         member: &Member,
         goal: Goal,
         members_max: usize,
     ) -> Result<(), Error> {
-        if let Goal::Replace(old) = goal
-            && !self.voters.contains(&old)
-        {
-            return Err(if self.members.contains_key(&old) {
-                Error::NotAVoter(old)
-            } else {
-                Error::NotAMember(old)
-            });
+        if let Goal::Replace(old) = goal {
+            self.check_voter(old)?;
         }
         if self.members.contains_key(&member.id) {
             return Err(Error::AlreadyAMember(member.id));
@@ -392,12 +413,8 @@ impl Configuration {
             NodeId(0) => NodeId(self.highest_id.0.checked_add(1).ok_or(Error::TooManyMembers)?),
             id => id,
         };
-        if let Goal::Replace(old) = goal {
-            // The latest replacement request wins.
-            self.cancel_replacement(old, Goal::Stay);
-        }
         self.highest_id = self.highest_id.max(id);
-        self.learners.insert(id, goal);
+        self.set_goal(id, goal);
         self.members.insert(id, Member { id, ..member.clone() });
         Ok(())
     }

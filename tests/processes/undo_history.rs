@@ -123,6 +123,21 @@ fn node_with_a_corrupt_file_says_so_and_gets_the_changes_from_another() {
 }
 
 #[test]
+fn sole_member_hands_its_history_to_its_replacement() {
+    let mut cluster = Cluster::start_with_size(1, 1);
+    ok(&cluster, "set key precious");
+    ok(&cluster, "delete key");
+    compact_into_journal(&cluster);
+    crate::membership::start_joining(&mut cluster, 2);
+    let address = cluster.address(2).to_owned();
+    ok(&cluster, &format!("member replace 1 {address}"));
+    cluster.lines(2).wait_for("the takeover", |line| line.contains("[LEADER] Elected"));
+    cluster.kill(1);
+    ok(&cluster, &format!("--cluster {address} undo 3 --yes"));
+    assert_eq!(ok(&cluster, &format!("--cluster {address} get key")), "precious\n");
+}
+
+#[test]
 fn delete_can_be_undone_after_each_node_has_been_wiped_in_turn() {
     let mut cluster = Cluster::start();
     let value = "large".repeat(100);

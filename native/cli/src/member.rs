@@ -112,7 +112,7 @@ pub(super) enum Command {
         #[command(flatten)]
         options: ChangeOptions,
     },
-    /// Replace a voter with a new node, in one step once the new node has caught up
+    /// Replace a voter with a new node or a learner, in one step once that has caught up
     #[command(after_help = REPLACE_EXAMPLES)]
     Replace {
         /// The ID of the voter to remove
@@ -176,6 +176,17 @@ pub(super) async fn run(
     };
     if options.dry_run {
         return print_change(&change, &request(client, &change, true).await?, output);
+    }
+    if let Change::Replace { node, by } = &change
+        && history::is_only_copy(client, *node).await
+    {
+        // The leader makes the exchange as soon as the new node has the keys. So that node stays a
+        // learner until it has the history too.
+        let before = request(client, &change, true).await?.before;
+        if !before.learners.contains_key(&by.id) {
+            request(client, &Change::Add { member: by.clone(), goal: Goal::Stay }, false).await?;
+        }
+        history::await_handover(client, *node, by.id, timeout, output).await?;
     }
     execute(client, &change, output).await
 }
