@@ -230,7 +230,7 @@ fn layers_of_the_page_import_only_lower_layers() {
 #[test]
 fn layers_of_the_server_import_only_lower_layers() {
     let layers = [
-        "memory metrics options view",
+        "life memory metrics options view",
         "settings",
         "net",
         "budget",

@@ -214,7 +214,7 @@ pub enum StepDownReason {
         /// The node that reported it.
         by: NodeId,
     },
-    /// Its state differs from that of a quorum.
+    /// It is [held](crate::Hold), for example because its state differs from that of a quorum.
     Diverged,
     /// The leader could not send its entries, and a follower has a much faster network.
     Outpaced {
@@ -244,7 +244,7 @@ impl fmt::Display for StepDownReason {
             }
             Self::DiskStalled => write!(f, "its disk stalled for an election timeout"),
             Self::NotAdmitted { by } => write!(f, "node {by} reports that it is not admitted"),
-            Self::Diverged => write!(f, "its state differs from the majority's"),
+            Self::Diverged => write!(f, "it is held"),
             Self::Outpaced { by } => write!(f, "its network is much slower than node {by}'s"),
             Self::Removed => write!(f, "it is no longer a voter (thesis §4.2.2)"),
         }

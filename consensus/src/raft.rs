@@ -47,6 +47,7 @@ mod transfer;
 
 use crate::config::Config;
 use crate::event::{Event, RoleName, StepDownReason};
+use crate::hold::{Hold, Holds};
 use crate::id::{EntryId, Incarnation, Index, NodeId, Term};
 use crate::injected::{Bug, injected};
 use crate::log::Log;
@@ -101,10 +102,8 @@ pub struct Raft {
     must_load: bool,
     /// The last entry that the caller has been given to apply, by itself or in a snapshot.
     delivered: Index,
-    /// Whether the node has stopped for good, because its state differs from a quorum's.
-    is_diverged: bool,
-    /// Whether the reason is that it has committed entries which the quorum has lost.
-    is_witness: bool,
+    /// Why the node is held, apart from being `unconfirmed`.
+    holds: Holds,
     /// While acknowledgements are held, the highest index that they may have.
     held_at: Option<Index>,
     /// The latest [`Raft::needed_after`] that a leader has sent.
@@ -216,8 +215,7 @@ impl Raft {
             leader_heard_at: now,
             quiet: quiet::Quiet::default(),
             has_followed: false,
-            is_diverged: false,
-            is_witness: false,
+            holds: Holds::default(),
             held_at: None,
             needed_after: Index(0),
             next_read_index: 0,
@@ -307,25 +305,33 @@ impl Raft {
                 self.publish_profile((node, incarnation), profile);
             }
             Hint::SaveSnapshot => self.save_snapshot(),
-            Hint::Confirm => self.confirm(),
             Hint::LostWrites(leader) => {
-                (self.is_diverged, self.is_witness) = (true, true);
                 self.output.events.push(Event::HoldsLostWrites { leader, commit: self.commit });
-                self.become_follower(self.term(), StepDownReason::Diverged);
+                self.hold(Hold::LostWrites);
             }
             Hint::Diverged(index) => {
-                self.is_diverged = true;
                 self.output.events.push(Event::Diverged { index });
-                self.become_follower(self.term(), StepDownReason::Diverged);
+                self.hold(Hold::Diverged);
             }
+            Hint::Hold(hold) => self.hold(hold),
+            Hint::Confirm | Hint::Lift(Hold::Unconfirmed | Hold::OldCopy) => self.confirm(),
+            Hint::Lift(hold) => self.holds.set(hold, false),
         }
+    }
+
+    fn hold(&mut self, hold: Hold) {
+        if !hold.stops() {
+            self.unconfirmed.get_or_insert_default();
+        }
+        self.holds.set(hold, hold != Hold::Unconfirmed);
+        self.become_follower(self.term(), StepDownReason::Diverged);
     }
 
     /// Figure 2, "Rules for Servers".
     fn on_message(&mut self, Envelope { from, incarnation, to, message }: Envelope) {
         // A message with our own id was misdelivered, or comes from another incarnation of us.
         let is_misdelivered = from == self.id() || to != self.id();
-        if is_misdelivered || self.is_diverged {
+        if is_misdelivered || self.holds.stops() {
             return;
         }
         if self.is_implausible(&message) {
@@ -697,14 +703,24 @@ impl<'a> Inspection<'a> {
         self.raft.is_loading
     }
 
-    /// Whether the node has stopped, after [`Hint::Diverged`] or [`Hint::LostWrites`].
-    pub fn is_diverged(self) -> bool {
-        self.raft.is_diverged
+    /// All reasons for which the node is held, or would be without a leader.
+    pub fn holds(self) -> Holds {
+        let mut holds = self.raft.holds;
+        holds.set(Hold::Unconfirmed, self.is_unconfirmed());
+        holds
     }
 
-    /// Whether the node has stopped after [`Hint::LostWrites`].
-    pub fn holds_lost_writes(self) -> bool {
-        self.raft.is_witness
+    /// The reason for which the node is held now, if it is.
+    pub fn hold(self) -> Option<Hold> {
+        if !self.is_stopped() && (!self.is_unconfirmed() || self.raft.leader().is_some()) {
+            return None;
+        }
+        self.holds().iter().last()
+    }
+
+    /// Whether a hold has [stopped](Hold::stops) the node.
+    pub fn is_stopped(self) -> bool {
+        self.raft.holds.stops()
     }
 
     /// The [incarnation of the cluster](Configuration::cluster_incarnation), or

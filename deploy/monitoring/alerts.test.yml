@@ -135,7 +135,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raft-kv, instance: db1, alarm: diverged}
             exp_annotations:
-              summary: db1 has stopped, because its state differs from that of the majority
+              summary: db1 is held, because its state differs from that of the majority
               description: >-
                 Keep its data directory and a raft-cli bundle for a bug report, and start it empty
                 with --no-bootstrap.
@@ -190,7 +190,7 @@ tests:
           - exp_labels: {severity: warning, job: raft-kv, instance: db1}
             exp_annotations:
               summary: db1 is unconfirmed, so its vote may not count
-              description: Start all voters, or see raft-cli manual a-node-is-unconfirmed.
+              description: Start all voters, or run raft-cli recover.
 
   - interval: 1m
     input_series:

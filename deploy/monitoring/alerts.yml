@@ -76,7 +76,7 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            {{ $labels.instance }} has stopped, because its state differs from that of the majority
+            {{ $labels.instance }} is held, because its state differs from that of the majority
           description: >-
             Keep its data directory and a raft-cli bundle for a bug report, and start it empty with
             --no-bootstrap.
@@ -108,7 +108,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is unconfirmed, so its vote may not count"
-          description: Start all voters, or see raft-cli manual a-node-is-unconfirmed.
+          description: Start all voters, or run raft-cli recover.
 
       - alert: RaftKvDiskFailing
         expr: raft_kv_alarm{alarm=~"disk_full|disk_hung|slow"} == 1

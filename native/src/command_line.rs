@@ -4,7 +4,7 @@ mod archive;
 mod config_file;
 mod demo;
 mod etcd;
-mod markers;
+mod init;
 mod offline;
 mod ports;
 mod report;
@@ -275,26 +275,6 @@ enum TaskCommand {
         #[arg(long)]
         empty: bool,
     },
-    /// Let the vote of an unconfirmed node count, although no leader has confirmed it
-    ///
-    /// A node is unconfirmed if its data directory was copied or moved, or if the last record of
-    /// its log was corrupt. Without a leader, its vote then counts only if all voters are up. Run
-    /// this only if another voter is gone for good: if the directory is an old copy, the cluster
-    /// loses the writes that only that voter had. The node may be running.
-    Confirm {
-        /// The node's data directory
-        #[arg(long, value_name = "DIR")]
-        data_dir: PathBuf,
-    },
-    /// Let a node run again that has stopped because its cluster was replaced
-    ///
-    /// The same replacement never stops it again. Stop that cluster first, or clients may write to
-    /// both.
-    Unfence {
-        /// The node's data directory
-        #[arg(long, value_name = "DIR")]
-        data_dir: PathBuf,
-    },
     #[command(flatten)]
     Offline(Box<offline::Command>),
     /// Run a node with etcd's flags, variables and YAML file, as under the name `etcd`
@@ -366,9 +346,7 @@ impl Task {
     /// A file or directory is unusable.
     pub fn run(self) -> Result<(), ExitError> {
         match self.0 {
-            TaskCommand::Init { data_dir, empty } => markers::init(&data_dir, empty),
-            TaskCommand::Confirm { data_dir } => markers::confirm(&data_dir),
-            TaskCommand::Unfence { data_dir } => markers::unfence(&data_dir),
+            TaskCommand::Init { data_dir, empty } => init::run(&data_dir, empty),
             TaskCommand::Etcd => {
                 Err(ExitError::usage("etcd is not the first argument; put it first".to_owned()))
             }
@@ -635,7 +613,6 @@ mod tests {
             vec!["--id", "0", "--join", ONE, "--listen", "localhost:8004"],
             vec!["--id", "4", "--join", ONE, "--listen", "localhost"],
             vec!["--id", "2", "--cluster", THREE, "--listen", ONE],
-            vec!["--id", "4", "--cluster", THREE, "--listen", ONE],
             vec!["--id", "1", "--cluster", THREE, "--join", ONE],
             vec!["--id", "1", "--cluster", THREE, "--lease-reads", "0"],
             vec!["--id", "1", "--cluster", THREE, "--lease-reads", "51"],

@@ -2,7 +2,7 @@
 //! exist at once.
 //!
 //! The main simulator checks the log of one cluster, so it cannot run two side by side. Here each
-//! machine runs a replica and its [`Fence`](raft_kv_replica::fencing::Fence), with a disk that
+//! machine runs a replica and its [lifecycle](raft_kv_replica::lifecycle), with a disk that
 //! takes no time and a wall clock that may be years off. The operator wipes directories, puts old
 //! copies back, and practices restores at wrong addresses. Then the cluster loses its quorum, and
 //! is replaced. The old machines return, some with their data and some wiped, often behind a
@@ -14,23 +14,29 @@
 //!   once they can reach each other. The replacement goes on, at revisions that were never used.
 //! - [`Property::NoLoss`]: an old copy that is noticed loses no write. Otherwise the member that
 //!   has the lost writes keeps them, and the cluster raises an alarm.
+//!
+//! [`search`] plays every short sequence of an operator's acts on the same machines.
 
-mod decisions;
+mod acts;
+mod lifecycle;
 mod machine;
 mod mistakes;
+mod outcome;
+pub mod search;
 mod site;
 
 use crate::checker::{Check, Property, Violation, ensure};
-use crate::disasters::machine::{Backup, Directory, address, index_of};
+use crate::disasters::acts::{Plan, member_flags};
+use crate::disasters::machine::{Backup, address, index_of};
 use crate::disasters::site::{Firewall, Site, Writer};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_consensus::{Change, Goal, Member};
-use raft_kv_log::wal::Owner;
+use raft_kv_consensus::{Change, Member};
 use raft_kv_protocol::announcement::Intent;
-use raft_kv_protocol::id::{ClusterId, NodeId};
+use raft_kv_protocol::id::ClusterId;
+use raft_kv_protocol::recovery::Order;
 use raft_kv_protocol::time::UnixTime;
-use raft_kv_replica::startup::Flags;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -63,22 +69,21 @@ pub fn run(
     sometimes: &mut Sometimes,
     trace: &mut dyn FnMut(fmt::Arguments<'_>),
 ) -> Result<(), Violation> {
+    let trace = RefCell::new(trace);
+    let trace = &|line: fmt::Arguments<'_>| trace.borrow_mut()(line);
     let mut random = Random::new(seed, Purpose::Disasters);
+    let initial = Vec::from_iter(INITIAL.map(address));
     let mut run = Run {
-        site: Site::new(DRILL + 1, Random::new(seed, Purpose::DisasterSite), sometimes, trace),
+        site: Site::new(DRILL + 1, &initial, Random::new(seed, Purpose::DisasterSite), trace),
         are_clocks_right: random.chance(500_000),
         random,
         backups: Vec::new(),
-        restores: 0,
         restored_ids: BTreeSet::new(),
     };
-    run.play().map_err(|failure| Violation {
-        property: failure.property,
-        at: run.site.now,
-        event: run.site.ticks,
-        seed,
-        facts: failure.facts,
-    })
+    let played = run.play();
+    sometimes.add(&run.site.sometimes);
+    played.map_err(|failure| run.site.violation(seed, failure))?;
+    search::play_at_random(seed, &mut run.random, trace)
 }
 
 struct Run<'a> {
@@ -86,18 +91,7 @@ struct Run<'a> {
     random: Random,
     are_clocks_right: bool,
     backups: Vec<Backup>,
-    restores: u32,
     restored_ids: BTreeSet<ClusterId>,
-}
-
-/// A restore that the operator carries out, one machine at a time.
-struct Plan {
-    source: Backup,
-    /// The initial members of the new cluster.
-    addresses: Vec<String>,
-    cluster: ClusterId,
-    intent: Intent,
-    purpose: machine::Purpose,
 }
 
 impl Run<'_> {
@@ -148,17 +142,7 @@ impl Run<'_> {
                 !is_listed && self.site.machines[*index].flags.is_none()
             };
             let Some(spare) = SPARES.into_iter().find(is_free) else { break };
-            let node = configuration.highest_id.next();
-            let Directory { markers, purpose, .. } = self.site.directory_of(leader);
-            let (cluster, purpose) = (markers.cluster, *purpose);
-            let incarnation = self.site.new_incarnation();
-            let mut directory = Directory::empty(Owner { cluster, node, incarnation });
-            directory.purpose = purpose;
-            let flags =
-                Flags { node, address: address(spare), new_cluster: cluster, ..Flags::default() };
-            self.site.install(spare, flags, directory)?;
-            let member = Member::new(node, address(spare));
-            self.site.change(leader, Change::Add { member, goal: Goal::Vote });
+            self.site.add_member(leader, spare)?;
             self.site.run_for(SETTLE)?;
         }
         let leader = self.site.wait_for_leader()?;
@@ -171,27 +155,6 @@ impl Run<'_> {
             self.site.crash(index_of(&retired.address));
         }
         Ok(())
-    }
-
-    fn plan(&mut self, source: Backup, machines: &[usize], intent: Intent) -> Plan {
-        self.restores += 1;
-        let addresses = Vec::from_iter(machines.iter().copied().map(address));
-        // The same file and flags give the same ID again.
-        let seed = 2 * source.snapshot.meta.last.index.0 as u32 + u32::from(intent == Intent::Copy);
-        let cluster = ClusterId::of(&addresses).restored(seed);
-        let incarnation = source.configuration().cluster_incarnation;
-        let replaces = (intent == Intent::Replacement).then_some(incarnation);
-        let purpose = machine::Purpose { number: self.restores, replaces };
-        Plan { source, addresses, cluster, intent, purpose }
-    }
-
-    fn restore(&mut self, index: usize, plan: &Plan) -> Check {
-        let flags = member_flags(index, &plan.addresses);
-        let incarnation = self.site.new_incarnation();
-        let owner = Owner { cluster: plan.cluster, node: flags.node, incarnation };
-        let mut directory = Directory::restored(owner, &plan.source, &plan.addresses, plan.intent);
-        directory.purpose = plan.purpose;
-        self.site.install(index, flags, directory)
     }
 
     fn disaster(&mut self) -> Check {
@@ -226,7 +189,7 @@ impl Run<'_> {
     fn plan_recovery(&mut self, leader: usize, survivor: usize) -> Plan {
         if self.random.chance(400_000) {
             let source = self.site.machines[leader].back_up();
-            return self.plan(source, &[survivor], Intent::Replacement);
+            return self.site.plan(source, &[survivor], Intent::Replacement);
         }
         let source = self.random.pick(&self.backups);
         let with_two_others = BTreeSet::from([survivor, (survivor + 1) % 5, (survivor + 2) % 5]);
@@ -234,7 +197,7 @@ impl Run<'_> {
         if INITIAL.contains(&survivor) && self.random.chance(500_000) {
             machines = INITIAL.collect();
         }
-        self.plan(source, &Vec::from_iter(machines), Intent::Replacement)
+        self.site.plan(source, &Vec::from_iter(machines), Intent::Replacement)
     }
 
     /// Creates the new cluster, and lets the other machines boot before, during or after that.
@@ -257,15 +220,17 @@ impl Run<'_> {
         }
         let used = self.site.last_revision;
         for index in &machines {
-            self.restore(*index, plan)?;
+            self.site.restore(*index, plan)?;
             self.site.run_for(self.random.duration(Duration::ZERO, SETTLE / 4))?;
         }
         self.site.run_for(SETTLE)?;
-        let refused = machines.iter().filter(|index| !self.site.machines[**index].is_running());
-        for index in Vec::from_iter(refused.copied()) {
-            // The source has had a leader. The operator cuts it off, and tries again.
-            self.site.firewall = Firewall::Closed;
-            self.site.start(index)?;
+        for index in &machines {
+            if self.site.replica_of(*index).raft().inspect().is_stopped() {
+                // The source has had a leader. The operator cuts it off, and states the intent
+                // again.
+                self.site.firewall = Firewall::Closed;
+                self.site.order(*index, Order::Resume)?;
+            }
         }
         let leader = self.site.wait_for_leader()?;
         let revision = self.site.replica_of(leader).store().revision();
@@ -322,17 +287,5 @@ impl Run<'_> {
         let is_called = self.site.firewall != Firewall::OnlyOthersMayDial
             && source.addresses.iter().all(|address| known.contains(address));
         calls_replacement || is_called
-    }
-}
-
-/// The flags of the initial member on machine `index`.
-fn member_flags(index: usize, addresses: &[String]) -> Flags {
-    let position = addresses.iter().position(|own| *own == address(index));
-    Flags {
-        node: NodeId(1 + position.expect("the machine is a member") as u64),
-        address: address(index),
-        initial_members: addresses.to_vec(),
-        new_cluster: ClusterId::of(addresses),
-        ..Flags::default()
     }
 }

@@ -19,6 +19,7 @@ pub(crate) use values::{
 use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
+use raft_kv_consensus::Hold;
 use raft_kv_consensus::{Durable, SnapshotMeta};
 use raft_kv_log::wal::snapshot::Decoder;
 use raft_kv_log::wal::{
@@ -26,8 +27,9 @@ use raft_kv_log::wal::{
     Tail, Wal,
 };
 use raft_kv_protocol::config::ValueLimits;
-use raft_kv_protocol::id::{EntryId, Incarnation, Index, Process, Revision, WriteSeq};
+use raft_kv_protocol::id::{EntryId, Incarnation, Index, Revision, WriteSeq};
 use raft_kv_protocol::time::Instant;
+use raft_kv_replica::lifecycle::Record;
 use raft_kv_store::journal::StoreFiles;
 use raft_kv_store::journal::undo::UndoSettings;
 use std::time::Duration;
@@ -175,16 +177,26 @@ impl Disk {
 
     /// Whether the directory may lack something that its node has promised.
     pub(crate) fn is_unconfirmed(&self) -> bool {
-        self.synced.identity.is_unconfirmed
+        self.record().holds.contains(Hold::Unconfirmed)
     }
 
-    pub(crate) fn set_unconfirmed(&mut self, is_unconfirmed: bool) {
-        self.synced.identity.is_unconfirmed = is_unconfirmed;
+    /// Makes this a directory that its node recognizes as a copy.
+    pub(crate) fn mark_as_copy(&mut self) {
+        self.synced.identity.record.holds.set(Hold::Unconfirmed, true);
     }
 
-    /// Raises the start count, because a peer has seen a later start.
-    pub(crate) fn on_stale(&mut self) {
-        self.synced.identity.starts += u64::from(Process::STALE_STARTS);
+    /// The content of the marker `hold`.
+    pub(crate) fn record(&self) -> &Record {
+        &self.synced.identity.record
+    }
+
+    pub(crate) fn store(&mut self, record: Record) {
+        self.synced.identity.record = record;
+    }
+
+    /// Makes the next start the one with this number.
+    pub(crate) fn skip_to_start(&mut self, number: u32) {
+        self.synced.identity.starts = u64::from(number) - 1;
     }
 
     /// Whether corruption was injected since the node last started.

@@ -14,6 +14,7 @@ use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId, Process, StartId, Term};
 use raft_kv_protocol::time::Instant;
+use raft_kv_replica::lifecycle::Running;
 use raft_kv_replica::link::Links;
 use raft_kv_replica::{Input, LogUpkeep, Recall, Replica, Stop};
 use std::collections::BTreeMap;
@@ -55,6 +56,8 @@ pub(crate) struct Turn {
 pub struct Node {
     pub(crate) id: NodeId,
     pub(crate) replica: Option<Replica>,
+    /// The lifecycle of its latest run.
+    pub(crate) running: Option<Running>,
     /// Set while the node is up, if the network has connections.
     pub(crate) links: Option<Links>,
     pub(crate) disk: Disk,
@@ -132,6 +135,7 @@ impl Node {
         Self {
             id,
             replica: None,
+            running: None,
             links: None,
             undo: None,
             checkpoints: Checkpoints::default(),

@@ -486,9 +486,9 @@ points! {
 
     // Disasters.
     TwoClustersWrote 100: "an old and a new cluster both acknowledged writes, before they met",
-    InitialMemberFenced 20: "an initial member stopped because its cluster was replaced",
-    LaterMemberFenced 30: "a member that had joined later stopped because its cluster was replaced",
-    RestoredMemberFenced 100: "a member of a restored cluster stopped because of a later restore",
+    InitialMemberFenced 20: "an initial member was held because its cluster was replaced",
+    LaterMemberFenced 30: "a member that had joined later was held because of a replacement",
+    RestoredMemberFenced 100: "a member of a restored cluster was held because of a later restore",
     SuccessionLearned 60: "a member that joined a restored cluster learned what that had replaced",
     RestoredAgain 1000: "the same backup was restored twice, which gave two clusters the same ID",
     DrillIgnored 40: "a cluster met a copy of itself at another address, and both went on",
@@ -497,7 +497,7 @@ points! {
     EmptyMajorityWaited 100: "a majority of the initial members was empty, and created no cluster",
     EmptyNodeJoinedRestored 500: "an empty initial member joined a cluster that was restored",
     OldCopyWaited 100: "an old copy did not help a lagging member to win an election",
-    WitnessStopped 100: "a member stopped with committed writes that the majority had lost",
+    WitnessStopped 100: "a member was held with committed writes that the majority had lost",
 
     // Links.
     ConnectionReset 20: "a connection lost frames and was reset at both ends",
@@ -537,6 +537,11 @@ impl Sometimes {
     /// The number of times that `point` was reached.
     pub fn hits(&self, point: Point) -> u64 {
         self.hits[point as usize]
+    }
+
+    /// Counts the hits of `other` too.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.hits.iter_mut().zip(other.hits).for_each(|(own, other)| *own += other);
     }
 
     pub(crate) fn hit(&mut self, point: Point) {

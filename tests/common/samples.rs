@@ -110,6 +110,7 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.push(("console".to_owned(), Frame::Console));
     frames.push(("get load".to_owned(), Frame::GetLoad));
     frames.push(("load".to_owned(), Frame::Load(Ok(load))));
+    frames.extend(recover_frames());
     frames.push(("get metrics".to_owned(), Frame::GetMetrics));
     frames.push(("metrics".to_owned(), Frame::Metrics("raft_kv_ready 1\n".to_owned())));
     frames.push(("relay".to_owned(), Frame::Relay { to: NodeId(2) }));
@@ -373,7 +374,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::TooManyOperations,
         Error::ResultOmitted { revision: Revision(9), succeeded: true },
         Error::Auth { reason: AuthError::PermissionDenied },
-        Error::Diverged,
+        Error::Held,
         Error::CorruptValue,
         Error::LostChange { revision: Revision(7) },
         Error::QuotaExceeded { quota: 8192, limit: Limit::Quota },
@@ -1168,4 +1169,37 @@ fn status() -> Status {
             last_contact_ms: Some(20),
         }],
     }
+}
+
+/// The frames of `raft-cli recover`.
+fn recover_frames() -> Vec<(String, Frame)> {
+    use raft_kv_protocol::raft::Hold;
+    use raft_kv_protocol::recovery::{Contact, Order, OtherCluster, Report, Step, Successor};
+    let (cluster, address) = (ClusterId(7), "db1:8001".to_owned());
+    let order = |order| Step::Order(Incarnation(5), order);
+    let members = vec![Member::new(NodeId(1), &address)];
+    let steps = [
+        ("report", Step::Report),
+        ("vote", order(Order::Vote)),
+        ("resume", order(Order::Resume)),
+        ("empty", order(Order::Empty(Contact { cluster, address: address.clone() }))),
+        ("follow", order(Order::Follow(Successor { cluster, last: EntryId::new(2, 9) }))),
+        ("survive", order(Order::Survive { cluster, members })),
+        ("backup", Step::Backup),
+    ];
+    let other = OtherCluster { cluster, addresses: vec![address.clone()], ..Default::default() };
+    let report =
+        Report { address, hold: Some(Hold::Replaced), other: Some(other), ..Report::default() };
+    let mut frames = vec![
+        (
+            "log_in_data_directory".to_owned(),
+            Frame::LogIn(Credentials::DataDirectory(Secret::new("s"))),
+        ),
+        ("recovery".to_owned(), Frame::Recovery(Ok(Box::new(report)))),
+        ("recovery_declined".to_owned(), Frame::Recovery(Err("it has a leader".to_owned()))),
+    ];
+    for (name, step) in steps {
+        frames.push((format!("recover_{name}"), Frame::Recover(Box::new(step))));
+    }
+    frames
 }

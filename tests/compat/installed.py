@@ -65,7 +65,7 @@ class Installed:
 
         assert b"boot.js" in fetch("http://localhost:8001/")[1]
         same(fetch("http://localhost:8001/raft_web_bg.wasm")[1][:4], b"\0asm")
-        assert cli("manual", "lost-quorum").startswith("## Lost quorum")
+        assert cli("manual", "lost-quorum").startswith("### Lost quorum")
         for process in nodes.values():
             kill(process)
 

@@ -20,8 +20,6 @@ NOT_REHEARSED = [
 ]
 HERE = Path.cwd()
 ADDRESSES = {f"db{n}:8001": address for n, address in enumerate(sys.argv[1:], 1)}
-# The copy in "Lost writes" borrows the port of db5, which is free by then.
-SPARE_PORT = {name: ADDRESSES["db5:8001"] for name in ("db1:8002", "0.0.0.0:8002")}
 VARYING = r"\b[0-9a-f]{8,}\b|\d[\d.,]*( ?([KMG]i)?B\b| bytes| m?s\b)?"
 PAGES = ["operations", "recovery", "troubleshooting", "undo", "etcd"]
 PAGE = [block for name in PAGES for block in transcript.blocks(f"docs/{name}.md")]
@@ -35,7 +33,7 @@ PRELUDE = 'raft-cli() { command raft-cli --timeout 50 "$@"; }\n'
 
 
 def translate(text, host=None, to_page=False):
-    names = {**ADDRESSES, **SPARE_PORT, "s3://backups/db": f"file://{HERE}/archive",
+    names = {**ADDRESSES, "s3://backups/db": f"file://{HERE}/archive",
              "/etc/raft-kv": f"{HERE}/{host}/etc", "/var/lib/raft-kv": f"{HERE}/{host}/lib"}
     for on_page, real in names.items():
         text = text.replace(real, on_page) if to_page else text.replace(on_page, real)
@@ -133,12 +131,32 @@ def nothing_is_lost():
 
 def lose_quorum():
     destroy(*members[1:])
-    run("Lost quorum", 3)
-    for host in members[1:]:
-        do(f"cp db1/lib/rescue.backup {host}/lib")
     run("Lost quorum", 2)
-    do("rm */lib/rescue.backup")
+    systemctl("start", members[2])
+    do(f"raft-cli member add {members[2]}:8001 # repeat")
     nothing_is_lost()
+
+
+def fail_over_and_back(joining):
+    install("db5", joining)
+    systemctl("start", "db5")
+    run("A standby site")
+    do("systemctl stop raft-kv", host="each")
+    do("raft-cli --cluster db5:8001 recover | grep 'has no leader' # repeat")
+    run("A standby site")
+    do("raft-cli --cluster db5:8001 get app/color", "blue")
+    do("systemctl start raft-kv", host="each")
+    all_are_held()
+    run("A standby site")
+    nothing_is_lost()
+    ready("db5")
+    do("raft-cli member remove 5")
+    systemctl("stop", "db5")
+    shutil.rmtree("db5")
+
+
+def all_are_held():
+    do("raft-cli status | grep -c HELD | grep -x 3 # repeat")
 
 
 def lose_all_disks():
@@ -163,10 +181,13 @@ def lose_a_write():
     os.rename("db2/lib/copy", "db2/lib/data")
     systemctl("start", "db2")
     systemctl("start", "db3")
-    run("A node is unconfirmed", 2)
+    do("raft-cli recover | grep 'recover vote' # repeat")
+    run("A node is unconfirmed")
     ready("db2", "db3")
     systemctl("start", "db1")
-    run("Lost writes", 6)
+    do("raft-cli alarm list | grep LOST_WRITES # repeat")
+    run("Lost writes")
+    do("raft-cli get app/owner", "ann")
     do("raft-cli delete app/owner")
     nothing_is_lost()
 
@@ -180,11 +201,11 @@ def replace_by_mistake():
        host="db1")
     do(f"systemd-run --unit mistake --uid raft-kv raft-kv {flags} {certs}", host="db1")
     ready("db5")
-    for host in members:
-        systemctl("start", host)
-        assert services.pop((host, "raft-kv")).wait(transcript.WAIT_SECONDS) == 9, host
-    systemctl("stop", "db1", "mistake")
+    do("systemctl start raft-kv", host="each")
+    all_are_held()
     run("Two clusters")
+    do("raft-cli --cluster db5:8001 status | grep HELD # repeat")
+    systemctl("stop", "db1", "mistake")
     nothing_is_lost()
 
 
@@ -237,6 +258,7 @@ def rehearse():
 
     lose_a_write()
     replace_by_mistake()
+    fail_over_and_back(joining)
 
     run("A node has lost its data")
     run("Move to another machine")

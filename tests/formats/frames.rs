@@ -103,6 +103,31 @@ fn downgraded_report_has_only_what_version_8_knows() {
     }
 }
 
+#[test]
+fn downgraded_status_has_only_the_holds_that_version_9_knows() {
+    let mut reports = frames().into_iter().filter_map(|(_, frame)| match frame {
+        Frame::StatusReport(report) => Some(report),
+        _ => None,
+    });
+    let sample = reports.next().expect("there is a sample");
+    let with = |reason| {
+        let mut report = sample.clone();
+        report.status.not_ready = vec![reason];
+        Frame::StatusReport(report)
+    };
+    for (reason, known) in [
+        (NotReady::OldCopy, NotReady::Unconfirmed),
+        (NotReady::Refused, NotReady::LostWrites),
+        (NotReady::Replaced, NotReady::LostWrites),
+    ] {
+        let mut frame = with(reason);
+        frame.downgrade(10);
+        assert_eq!(frame, with(reason));
+        frame.downgrade(9);
+        assert_eq!(frame, with(known));
+    }
+}
+
 /// Support bundles of release 0.4 hold these.
 #[test]
 fn foreign_node_without_a_relation_is_of_another_cluster() {

@@ -99,7 +99,8 @@ fn hello_of_a_newer_version_is_welcomed_at_this_version() {
 #[test]
 fn older_client_gets_no_frame_of_a_newer_version_even_through_a_relay() {
     let cluster = Cluster::start();
-    for (version, is_relayed) in [(VERSION_MIN, false), (VERSION_MIN, true), (VERSION, true)] {
+    // Version 9 is the last one that has added to a status.
+    for (version, is_relayed) in [(VERSION_MIN, false), (VERSION_MIN, true), (9, true)] {
         block_on(async {
             let mut socket = dial(cluster.address(1), CLIENT_PATH).await;
             let hello = Frame::Hello(Hello { version, cluster: None, peer: None });

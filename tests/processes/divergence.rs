@@ -1,9 +1,10 @@
 //! State checks, with a node whose snapshot was altered and given a valid checksum.
 
 use crate::files::files;
-use crate::harness::{Cluster, CommandOutput, wait_until};
+use crate::harness::{Cluster, wait_until};
 use crate::http::{call, call_json};
 use crate::load::{block_on, set};
+use crate::recover::await_hold;
 use raft_kv_client::Client;
 use raft_kv_log::wal::{Snapshot, snapshot};
 use raft_kv_protocol::api::{Command, Condition, Write};
@@ -44,7 +45,7 @@ fn take_snapshot(cluster: &Cluster) {
 }
 
 #[test]
-fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
+fn leader_with_an_altered_snapshot_is_held_until_its_data_is_replaced() {
     // Nodes 1 and 2 start no checks, so node 3 is checked only once it leads.
     let mut cluster = Cluster::prepare();
     for id in 1..=3 {
@@ -76,10 +77,10 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
         cluster.cli(["transfer", "3"]);
         status(&cluster, 3)["state_check"]["result"] == "diverged"
     });
-    cluster.diagnostics(3).wait_for("the remedy", |line| line.contains("raft-kv set-aside"));
+    cluster.diagnostics(3).wait_for("the remedy", |line| line.contains("raft-cli recover"));
     for line in ["GET /readyz", "GET /v1/kv/key?consistency=local"] {
         let (status, _, body) = call(cluster.address(3), line, "", "");
-        assert!(status == 503 && body.contains("diverged"), "{status} {body}");
+        assert!(status == 503 && body.contains("held"), "{status} {body}");
     }
     for id in 1..=3 {
         wait_until("the alarm names node 3", || {
@@ -91,12 +92,9 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
     assert_eq!(cluster.cli(["--timeout", "50", "--raw", "get", "key"]).stdout, "genuine");
 
     cluster.kill(3);
-    let refused = CommandOutput::run(&mut cluster.command(3));
-    assert_eq!(refused.code, 1);
-    assert!(refused.stderr.contains("differs from the majority's; "), "{refused:?}");
-
-    fs::rename(cluster.data_dir(3), cluster.dir().join("evidence")).unwrap();
-    start(&mut cluster, 3, &["--no-bootstrap"]);
+    start(&mut cluster, 3, &[]);
+    await_hold(&cluster, 3, "diverged");
+    assert_eq!(cluster.cli(["--timeout", "50", "recover", "empty", "3", "--yes"]).code, 0);
     wait_until("the resynced node is verified", || {
         cluster.cli(["transfer", "3"]);
         (1..=3).all(|id| {

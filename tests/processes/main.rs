@@ -37,6 +37,7 @@ mod one_port;
 mod operator;
 mod raised_limits;
 mod readme;
+mod recover;
 mod recovery;
 mod releases;
 mod retries;

@@ -5,6 +5,7 @@ use crate::auth;
 use crate::backup::{assert_fails, cli, items, offline, parse, restore_from, text};
 use crate::files::{contents, files, segments};
 use crate::harness::{Cluster, CommandOutput, node_command, wait_until};
+use crate::recover::{await_hold, cli_at};
 use crate::values::get_at;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,12 +26,6 @@ fn back_up(cluster: &Cluster, name: &str) -> PathBuf {
     let file = cluster.dir().join(name);
     parse(&cli(cluster, &["backup", text(&file)]));
     file
-}
-
-/// Runs `raft-cli --json` with only these nodes in `--cluster`.
-fn cli_at(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> CommandOutput {
-    let addresses = Vec::from_iter(nodes.iter().map(|id| cluster.address(*id))).join(",");
-    cli(cluster, &[&["--cluster", &addresses], arguments].concat())
 }
 
 /// Makes these nodes the voters, and starts those that do not run.
@@ -71,7 +66,7 @@ fn lone_node(cluster: &Cluster) -> Command {
 }
 
 #[test]
-fn old_majority_stops_when_it_meets_its_replacement() {
+fn old_majority_is_held_when_it_meets_its_replacement() {
     let mut cluster = secured(3, 0);
     let file = back_up(&cluster, "backup");
     cluster.kill(1);
@@ -81,19 +76,23 @@ fn old_majority_stops_when_it_meets_its_replacement() {
     cluster.start_as(1, lone_node(&cluster));
     parse(&cli_at(&cluster, &[1], &["get", "key"]));
     [2, 3].into_iter().for_each(|id| cluster.start_node(id));
-    for id in [2, 3] {
-        let (code, _, diagnostics) = cluster.wait_for_exit(id);
-        let error = diagnostics.last().unwrap();
-        assert!(code == 9 && error.contains("was replaced by"), "{diagnostics:?}");
-    }
-    assert_eq!(parse(&cli_at(&cluster, &[1], &["get", "key"]))["value"], "old");
+    [2, 3].into_iter().for_each(|id| await_hold(&cluster, id, "replaced"));
+    assert_eq!(parse(&cli_at(&cluster, &[2, 3, 1], &["get", "key"]))["value"], "old");
 
-    cluster.kill(1);
-    let before = contents(&cluster.data_dir(2));
-    assert_fails(&CommandOutput::run(&mut cluster.command(2)), 9, cluster.address(1));
-    assert!(contents(&cluster.data_dir(2)) == before);
-    let kept = parse(&offline(&["inspect", "--json", text(&cluster.data_dir(2))]));
-    assert_eq!(kept["revision"], 3);
+    [1, 2].into_iter().for_each(|id| cluster.kill(id));
+    cluster.start_node(2);
+    await_hold(&cluster, 2, "replaced");
+    let local = ["--timeout", "1", "--cluster", cluster.address(2), "get", "key", "--local"];
+    assert_fails(&cluster.cli(local), 5, "held");
+
+    // Taking the fence back holds the replacement instead.
+    parse(&cli_at(&cluster, &[2], &["recover", "resume", "--yes"]));
+    cluster.start_as(1, lone_node(&cluster));
+    await_hold(&cluster, 1, "refused");
+    assert_eq!(
+        parse(&cli_at(&cluster, &[1, 2], &["get", "key"]))["value"],
+        "only in the old cluster"
+    );
 }
 
 #[test]
@@ -119,8 +118,15 @@ fn lone_restore_needs_an_intent_and_cannot_replace_a_cluster_with_a_leader() {
     parse(&restore_alone(&cluster, &file, &["--replaces"]));
     [2, 3].into_iter().for_each(|id| cluster.start_node(id));
     parse(&cli_at(&cluster, &[2, 3], &["get", "key"]));
-    assert_fails(&CommandOutput::run(&mut lone_node(&cluster)), 9, "leader");
+    cluster.start_as(1, lone_node(&cluster));
+    await_hold(&cluster, 1, "refused");
     parse(&cli_at(&cluster, &[2, 3], &["set", "key", "still served"]));
+
+    (1..=3).for_each(|id| cluster.kill(id));
+    cluster.start_as(1, lone_node(&cluster));
+    await_hold(&cluster, 1, "refused");
+    parse(&cli_at(&cluster, &[1], &["recover", "resume", "--yes"]));
+    assert_eq!(parse(&cli_at(&cluster, &[1], &["get", "key"]))["value"], "old");
 }
 
 #[test]

@@ -35,6 +35,9 @@ fn bad_flags_are_rejected_without_creating_the_data_directory() {
         );
         assert!(!data_dir.exists(), "{list}");
     }
+    let mut unlisted = node_command(4, THREE, &data_dir);
+    let output = CommandOutput::run(unlisted.args(["--listen", "localhost:9001"]));
+    assert_startup_error(&output, 2, "outside the list");
     let mut unknown = node_command(1, THREE, &data_dir);
     assert_startup_error(&CommandOutput::run(unknown.arg("--no-such-flag")), 2, "--no-such-flag");
     assert!(!data_dir.exists());

@@ -8,8 +8,7 @@ use raft_kv_consensus::Member;
 use raft_kv_protocol::config::{Limits, Timing};
 use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_kv_protocol::wire::{Frame, Hello, VERSION};
-use raft_kv_replica::fencing::Fence;
-use raft_kv_replica::startup::{Directory, Flags};
+use raft_kv_replica::lifecycle::{Decision, Directory, Flags, Running};
 use raft_kv_replica::{Config, Input};
 use raft_kv_server::testing::{
     Api, Clock, Identity, Inbox, Inputs, Listener, Metrics, Origin, Responder, Server, Settings,
@@ -214,7 +213,8 @@ fn run(started: &mpsc::Sender<u16>) {
             awaits_init: false,
             has_quarantined_data: false,
             runs_as_etcd: false,
-            fence: Fence::new(flags, directory),
+            running: Running::new(flags, directory, Decision::Resume),
+            failure: None,
         };
         let (metrics, capacity) = (Metrics::new(Default::default()), Default::default());
         let api =

@@ -3,7 +3,7 @@
 use crate::args::{Args, duration, parse};
 use crate::cluster::Cluster;
 use crate::show;
-use raft_kv_consensus::{Entry, Extensions, HardState, Payload, Profile};
+use raft_kv_consensus::{Entry, Extensions, HardState, Hold, Payload, Profile};
 use raft_kv_log::wal::DiskWrite;
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::config::{Limits, Timing};
@@ -91,7 +91,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let (id, peer) = (args.node()?, args.node()?);
                 cluster.step(id, Input::PeerBusy(peer, Incarnation(peer.0)))?;
             }
-            "confirm" => cluster.step(args.node()?, Input::Confirm)?,
+            "confirm" => cluster.step(args.node()?, Input::Lift(Hold::Unconfirmed))?,
             "outpaced" => {
                 let (id, peer) = (args.node()?, args.node()?);
                 cluster.step(id, Input::Outpaced(peer))?;
@@ -280,7 +280,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         "load" => cluster.load(id),
         _ => {
             let is_loaded = !args.flag("unloaded");
-            cluster.node(id)?.config.is_unconfirmed = args.flag("unconfirmed");
+            cluster.node(id)?.config.holds.set(Hold::Unconfirmed, args.flag("unconfirmed"));
             cluster.restart(id, is_loaded)
         }
     }

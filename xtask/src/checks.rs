@@ -61,6 +61,7 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   fuzz-targets    the fuzz targets compile
   sweeps          in full, the seeds, states and disk faults that `test` samples
   seeds           2 minutes of simulated seeds
+  acts            every sequence of four acts of an operator
   explore         1 minute of the large explorations
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
@@ -110,6 +111,7 @@ const VERIFY: &[Step] = &[
     Step { name: "fuzz-targets", run: check_fuzz_targets },
     Step { name: "sweeps", run: full_sweeps },
     Step { name: "seeds", run: || soak::run(&["--minutes", "2"]) },
+    Step { name: "acts", run: all_acts },
     Step { name: "explore", run: || explore::run(&["--minutes", "1"]) },
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
     Step { name: "store-bugs", run: || store_bugs::run(&[]) },
@@ -157,6 +159,10 @@ fn golden_tests() -> Result {
     // The default features would build the node.
     let mut command = cargo(["test", "--package=raft-kv-tests", "--no-default-features"]);
     run::run(command.args(["--test=scripts", "--test=formats", "--", "--quiet"]))
+}
+
+fn all_acts() -> Result {
+    run::run(&mut cargo(["run", "--release", "--package=raft-kv-sim", "--", "--acts", "4"]))
 }
 
 fn few_seeds() -> Result {

@@ -23,7 +23,7 @@ const METHODS_WITHOUT_ROW: [(&str, &str); 7] = [
 ];
 
 /// The subcommands of `raft-cli` without a row, and why.
-const COMMANDS_WITHOUT_ROW: [(&str, &str); 19] = [
+const COMMANDS_WITHOUT_ROW: [(&str, &str); 24] = [
     ("alarm disarm", ONE_ENTRY),
     ("auth disable", ONE_ENTRY),
     ("auth enable", ONE_ENTRY),
@@ -41,6 +41,11 @@ const COMMANDS_WITHOUT_ROW: [(&str, &str); 19] = [
     ("member replace", "it adds a member and removes one"),
     ("member set", "it adds and removes members"),
     ("member update", ONE_ENTRY),
+    ("recover empty", "the work is the transfer of the store, which files/new-member times"),
+    ("recover resume", "it restarts a node"),
+    ("recover survivors", "the work is that of files/restore and files/new-member"),
+    ("recover vote", "it only ends the wait for an election"),
+    ("recover writes", "the work is that of two backups and an apply"),
     ("ui", "it serves the page, whose frame times `cargo xtask web --budget` measures"),
     ("upgrade finalize", ONE_ENTRY),
 ];

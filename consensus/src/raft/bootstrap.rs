@@ -26,6 +26,9 @@ impl Raft {
             self.set_first_campaign(self.now + redial_delay);
         } else if self.is_uninitialized() {
             self.delay_bootstrap(self.deadline(), redial_delay);
+        } else if is_sole_member && self.unconfirmed.is_some() {
+            // This may be a copy from before the cluster grew. Only the later members can say so.
+            self.delay_bootstrap(self.deadline(), redial_delay);
         }
     }
 

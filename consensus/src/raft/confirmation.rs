@@ -17,6 +17,7 @@
 //! [`Hint::Confirm`](crate::Hint::Confirm).
 
 use crate::event::Event;
+use crate::hold::Hold;
 use crate::id::{Index, NodeId, Term};
 use crate::raft::{Candidate, Inspection, Raft, Role};
 
@@ -73,6 +74,7 @@ impl Raft {
     }
 
     pub(super) fn confirm(&mut self) {
+        self.holds.set(Hold::OldCopy, false);
         if self.unconfirmed.take().is_some() {
             self.output.events.push(Event::Confirmed);
         }

@@ -12,6 +12,7 @@
 //! extended after that write.
 
 use crate::event::{Event, StepDownReason};
+use crate::hold::Holds;
 use crate::id::{EntryId, NodeId, Round, StreamId, Term};
 use crate::injected::{Bug, injected};
 use crate::message::{Body, Payload, VoteRejection};
@@ -420,7 +421,7 @@ impl Inspection<'_> {
         (is_voter || self.raft.incarnations.may_be_only_electable)
             && !self.raft.is_listed_as_other_incarnation()
             && !self.raft.incarnations.not_admitted
-            && !self.raft.is_diverged
+            && self.raft.holds == Holds::default()
             && !self.raft.defers_while_loading()
     }
 }

@@ -72,7 +72,7 @@ impl Raft {
                  but the commit index is {}; this node's data directory holds committed writes \
                  that the other nodes lack, probably because one of them was restored from a \
                  backup. Do not wipe it: stop all nodes, copy every data directory, and see \
-                 raft-cli manual a-node-stops-with-a-broken-invariant",
+                 raft-cli manual no-node-can-start",
                 self.term(),
                 self.commit
             );

@@ -3,6 +3,7 @@
 use crate::bytes::Bytes;
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::event::Event;
+use crate::hold::Hold;
 use crate::id::{EntryId, Incarnation, Index, NodeId, WriteSeq};
 use crate::log::Log;
 use crate::membership::Profile;
@@ -97,7 +98,7 @@ pub enum Hint {
     /// Writes the latest snapshot, which was taken [in memory](crate::Raft::compact_in_memory).
     SaveSnapshot,
     /// The state machine differed from a quorum's after this entry. The node steps down and ignores
-    /// all messages for good, so that it can never send its snapshot.
+    /// all messages, so that it can never send its snapshot.
     Diverged(Index),
     /// This leader has a quorum, but lacks entries that are committed here. The node stops as for
     /// [`Hint::Diverged`], so that its log stays as it is.
@@ -105,6 +106,11 @@ pub enum Hint {
     /// An operator states that this [unconfirmed](crate::Config::is_unconfirmed) node has forgotten
     /// nothing, or accepts the loss.
     Confirm,
+    /// The node steps down, and is held for this reason. Raft does not store its
+    /// [holds](crate::Inspection::holds), so repeat them after a restart.
+    Hold(Hold),
+    /// This reason no longer holds the node.
+    Lift(Hold),
 }
 
 /// Work for the caller. Handle the fields in the order in which they are listed. Writing, loading

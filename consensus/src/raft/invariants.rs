@@ -8,7 +8,7 @@ use crate::raft::Raft;
 /// What the operator should do about a broken invariant.
 pub(super) const ADVICE: &str = "this node's data directory may hold writes that the other nodes \
     lack. Do not wipe it: copy every data directory, and see \
-    raft-cli manual a-node-stops-with-a-broken-invariant";
+    raft-cli manual no-node-can-start";
 
 /// The values that are compared before and after a step.
 pub(super) struct StateSummary {

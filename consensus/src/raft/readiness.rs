@@ -3,6 +3,7 @@
 //! A node reports only on itself. If a failed peer made the others unready, a load balancer would
 //! drop the nodes that still work.
 
+use crate::hold::Hold;
 use crate::id::Index;
 use crate::membership::{Configuration, Goal};
 use crate::raft::disk::DiskHealth;
@@ -47,20 +48,43 @@ pub enum NotReady {
     Unconfirmed,
     /// The node has stopped, because it has committed entries that the majority has lost.
     LostWrites,
+    /// See [`Hold::OldCopy`].
+    OldCopy,
+    /// See [`Hold::Refused`].
+    Refused,
+    /// See [`Hold::Replaced`].
+    Replaced,
+}
+
+/// Each hold, and how a node reports it.
+const HOLDS: [(Hold, NotReady); 6] = [
+    (Hold::Unconfirmed, NotReady::Unconfirmed),
+    (Hold::OldCopy, NotReady::OldCopy),
+    (Hold::LostWrites, NotReady::LostWrites),
+    (Hold::Refused, NotReady::Refused),
+    (Hold::Replaced, NotReady::Replaced),
+    (Hold::Diverged, NotReady::Diverged),
+];
+
+impl NotReady {
+    /// The hold that this reason reports, if it is one.
+    pub fn hold(self) -> Option<Hold> {
+        HOLDS.into_iter().find(|(_, reason)| *reason == self).map(|(hold, _)| hold)
+    }
+}
+
+impl From<Hold> for NotReady {
+    fn from(hold: Hold) -> Self {
+        HOLDS[hold as usize].1
+    }
 }
 
 impl fmt::Display for NotReady {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(hold) = self.hold() {
+            return write!(f, "the node is held, because {}; run raft-cli recover", hold.reason());
+        }
         f.write_str(match self {
-            Self::Retired => "the node has stopped; see its log",
-            Self::Unconfirmed => {
-                "the data directory may be an old copy, so its vote counts only if all voters are \
-                 up; start them, or see raft-kv confirm --help"
-            }
-            Self::LostWrites => {
-                "the node has stopped, because it has committed writes that the majority lacks; \
-                 keep its data directory, and rescue them with raft-kv export"
-            }
             Self::NoLeader => "no leader is in contact; check that a majority of voters is up",
             Self::Loading => "the snapshot is still loading; wait",
             Self::NotAdmitted => {
@@ -75,10 +99,7 @@ impl fmt::Display for NotReady {
             Self::CannotCommit => "this leader cannot commit; check the followers' links and disks",
             Self::Unanswered => "the leader does not answer this node; check the link to it",
             Self::Slow => "the node is much slower than another member; check its disk and CPU",
-            Self::Diverged => {
-                "the node has stopped, because its state differs from the majority's; stop it, \
-                 move its data directory away, and start it with --no-bootstrap"
-            }
+            _ => "the node has stopped; see its log",
         })
     }
 }
@@ -110,10 +131,9 @@ impl Inspection<'_> {
     /// Why this node is not ready, given the index that it has `applied`. Empty if it is ready. A
     /// learner that is meant to stay one needs no vote to be ready.
     pub fn not_ready(self, applied: Index) -> Vec<NotReady> {
-        if self.raft.is_witness {
-            return vec![NotReady::LostWrites];
-        } else if self.raft.is_diverged {
-            return vec![NotReady::Diverged];
+        let hold = self.hold();
+        if let Some(hold) = hold.filter(|hold| hold.stops()) {
+            return vec![hold.into()];
         }
         let (latest, committed) =
             (self.raft.configuration(), self.raft.configurations.at(self.raft.commit));
@@ -124,7 +144,8 @@ impl Inspection<'_> {
         let (has_leader, disk) = (self.raft.leader().is_some(), self.disk_health());
         let reasons = [
             (!has_leader, NotReady::NoLeader),
-            (!has_leader && self.is_unconfirmed(), NotReady::Unconfirmed),
+            (hold == Some(Hold::Unconfirmed), NotReady::Unconfirmed),
+            (hold == Some(Hold::OldCopy), NotReady::OldCopy),
             (self.raft.is_loading, NotReady::Loading),
             (!is_admitted, NotReady::NotAdmitted),
             (is_admitted && !has_final_role, NotReady::NotPromoted),

@@ -18,13 +18,15 @@ use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Revision;
 use raft_kv_protocol::request::{Response, TxnLimits};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What a prefix should have.
 #[derive(Clone, Debug, Default)]
 pub struct Desired {
     /// The whole keys, and their values.
     pub values: BTreeMap<Bytes, Bytes>,
+    /// The keys that must not exist.
+    pub deletes: BTreeSet<Bytes>,
     /// Whether the prefix's other keys are deleted.
     pub prunes: bool,
 }
@@ -66,11 +68,12 @@ impl Plan {
         let (mut first, mut open) = (None::<Bytes>, None::<usize>);
         for (key, value, item) in join(&desired.values, current) {
             let is_leased = item.as_ref().is_some_and(|item| item.lease.is_some());
-            let is_managed = !is_leased && (value.is_some() || desired.prunes);
+            let is_named = value.is_some() || desired.deletes.contains(&key);
+            let is_managed = !is_leased && (is_named || desired.prunes);
             let differs = value != item.as_ref().and_then(|item| item.value.as_ref());
             if !is_managed {
                 (first, open) = (None, None);
-                if value.is_some() && differs {
+                if is_named && differs {
                     steps.push(Step { skip: Some(Skip::Leased), ..step(key, value, item) });
                     spans.push(None);
                 }

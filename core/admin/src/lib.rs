@@ -2,9 +2,9 @@
 //! look up the machine's time zone.
 //!
 //! [`plan`] decides which keys an undo puts back, and [`apply`] how a file of settings is written.
-//! [`health`] judges a cluster and words the advice. [`load`] ranks the clients and prefixes that
-//! keep it busy, and [`routes`] says how to reach each member. The other modules show keys, values
-//! and changes.
+//! [`health`] judges a cluster and words the advice, and [`recovery`] finds the ways out of an
+//! emergency. [`load`] ranks the clients and prefixes that keep a cluster busy, and [`routes`] says
+//! how to reach each member. The other modules show keys, values and changes.
 //!
 //! Any writer chooses those bytes, and an operator acts on what they seem to say. So both programs
 //! escape them, decode them and mask their secrets by the same rules. They also share what an undo
@@ -20,6 +20,7 @@ pub mod load;
 pub mod outcome;
 pub mod plan;
 mod protobuf;
+pub mod recovery;
 pub mod routes;
 #[doc(hidden)]
 pub mod samples;

@@ -7,7 +7,6 @@ pub use succession::{Intent, Succession};
 
 use crate::id::{ClusterId, Incarnation, NodeId, Revision};
 use crate::time::UnixTime;
-use raft_kv_consensus::Configuration;
 use serde::{Deserialize, Serialize};
 
 /// What a node tells a node that may belong to another cluster.
@@ -52,28 +51,6 @@ pub struct LastWrite {
     pub revision: Revision,
     /// When it was written, or 0 if that is not known.
     pub time: UnixTime,
-}
-
-/// The present state of a node, as far as its announcements depend on it.
-#[derive(Clone, Copy, Debug)]
-pub struct Standing<'a> {
-    /// The node's latest configuration. It is empty while the node waits for a cluster.
-    pub configuration: &'a Configuration,
-    /// Whether the entry that names the cluster's incarnation is known to be committed.
-    pub has_formed: bool,
-    /// Whether the node has a log or a snapshot.
-    pub has_data: bool,
-    /// Whether it knows a current leader.
-    pub has_leader: bool,
-    /// How far its store has come.
-    pub last_write: LastWrite,
-}
-
-impl Standing<'_> {
-    /// Another leader can overwrite an uncommitted entry, and the incarnation that it names.
-    pub fn committed_incarnation(&self) -> Incarnation {
-        if self.has_formed { self.configuration.cluster_incarnation } else { Incarnation::UNKNOWN }
-    }
 }
 
 /// A node with data that competes with this node's cluster, or that this empty node could lose.

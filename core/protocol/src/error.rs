@@ -130,9 +130,8 @@ pub enum Error {
         /// The reason.
         reason: AuthError,
     },
-    /// The node has stopped, because its state differs from the majority's. The request was not
-    /// executed.
-    Diverged,
+    /// The node is [held](crate::raft::Hold). The request was not executed.
+    Held,
     /// The store has reached its quota or its capacity, and the write would add to it. Nothing was
     /// written.
     QuotaExceeded {
@@ -233,7 +232,7 @@ impl Error {
             Self::TooManyOperations => "too_many_operations",
             Self::ResultOmitted { .. } => "result_omitted",
             Self::Auth { reason } => reason.code(),
-            Self::Diverged => "diverged",
+            Self::Held => "held",
             Self::Unavailable => "unavailable",
             Self::Alarm { .. } => "alarm",
             Self::CorruptValue => "corrupt_value",
@@ -250,7 +249,7 @@ impl Error {
                 | Self::NotLeader { .. }
                 | Self::Overloaded { .. }
                 | Self::Incomplete
-                | Self::Diverged
+                | Self::Held
                 | Self::Unavailable
                 | Self::CorruptValue
                 | Self::LostChange { .. }
@@ -374,10 +373,9 @@ impl fmt::Display for Error {
                 f,
                 "a value is corrupt on this node's disk; use another node, and run raft-cli doctor"
             ),
-            Self::Diverged => write!(
+            Self::Held => write!(
                 f,
-                "this node has stopped, because its state differs from the majority's; use another \
-                 node, and see this one's log"
+                "this node is held, and serves no key; use another node, and run raft-cli recover"
             ),
             Self::Compacted { compact_revision } => write!(
                 f,

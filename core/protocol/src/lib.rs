@@ -20,6 +20,7 @@ pub mod config;
 pub mod error;
 pub mod id;
 pub mod order;
+pub mod recovery;
 pub mod request;
 pub mod telemetry;
 pub mod text;
@@ -29,8 +30,8 @@ pub mod wire;
 /// The types of Raft that appear in replies and status reports.
 pub mod raft {
     pub use raft_kv_consensus::{
-        Change, ChangePreview, Configuration, DiskHealth, Entry, Event, Goal, Member, NotReady,
-        Payload, Profile, RoleName, StepDownReason,
+        Change, ChangePreview, Configuration, DiskHealth, Entry, Event, Goal, Hold, Holds, Member,
+        NotReady, Payload, Profile, RoleName, StepDownReason,
     };
 
     #[doc(hidden)]

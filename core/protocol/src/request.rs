@@ -21,7 +21,7 @@ use crate::error::{Error, Limit};
 use crate::id::{Incarnation, Index, NodeId, Revision, Term};
 use crate::time::UnixTime;
 use raft_kv_consensus::{
-    Change, ChangePreview, Configuration, DiskHealth, Member, NotReady, RoleName,
+    Change, ChangePreview, Configuration, DiskHealth, Hold, Member, NotReady, RoleName,
 };
 use serde::{Deserialize, Serialize};
 
@@ -256,6 +256,11 @@ pub struct UndoStatus {
 }
 
 impl Status {
+    /// Why the node is held, if it is.
+    pub fn hold(&self) -> Option<Hold> {
+        self.not_ready.iter().find_map(|reason| reason.hold())
+    }
+
     /// The nodes that are known here to have committed writes which the majority lacks.
     pub fn nodes_with_lost_writes(&self) -> impl Iterator<Item = NodeId> {
         let own = self.not_ready.contains(&NotReady::LostWrites).then_some(self.node);

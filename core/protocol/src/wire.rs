@@ -17,6 +17,7 @@ use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
+use crate::recovery::{Report, Step};
 use crate::request::{Reply, Request, Response, Status, UndoStatus};
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::node_history::{Cursor, NodeHistory};
@@ -31,10 +32,13 @@ use std::fmt;
 /// All later versions must keep the encoding of [`Hello`], [`Welcome`] and
 /// [`Error::VersionMismatch`], and send those frames as [`HANDSHAKE_VERSION`], so that any two
 /// builds can [`negotiate`].
-pub const VERSION: u8 = 9;
+pub const VERSION: u8 = 10;
 
 /// The lowest protocol version that this build speaks.
 pub const VERSION_MIN: u8 = 7;
+
+/// The lowest protocol version with [`Frame::Recover`].
+pub const RECOVERY_VERSION: u8 = 10;
 
 /// The first byte of a hello, a welcome and a goodbye, and the oldest version with this handshake.
 pub const HANDSHAKE_VERSION: u8 = 4;
@@ -175,6 +179,11 @@ pub enum Frame {
     GetLoad,
     /// The response to [`Frame::GetLoad`].
     Load(Result<Load, Error>),
+    /// A step of `raft-cli recover`.
+    Recover(Box<Step>),
+    /// The response to [`Frame::Recover`], with the reason if the node declines. A backup comes in
+    /// [`Frame::BackupChunk`]s instead.
+    Recovery(Result<Box<Report>, String>),
 }
 
 /// Has no value, so that no [`Frame::Peer`] can be built or decoded.
@@ -257,6 +266,9 @@ pub enum Credentials {
     },
     /// The token of an earlier log-in.
     Token(Secret),
+    /// Logs in as `root`. The node's data directory must have a file whose name is `recover-` and
+    /// this secret's SHA-256 in hexadecimal.
+    DataDirectory(Secret),
 }
 
 /// The dialling side's half of the handshake. Between peers, both sides send one.
@@ -314,7 +326,8 @@ pub struct Welcome {
     pub cluster: ClusterId,
     /// The node's ID.
     pub node: NodeId,
-    /// Its incarnation.
+    /// Its incarnation, or [`Incarnation::UNKNOWN`] if a hold has stopped it. A client must not
+    /// take the cluster of such a node for its own, because that may have been replaced.
     pub incarnation: Incarnation,
     /// Its term.
     pub term: Term,
@@ -362,6 +375,7 @@ impl Frame {
         match self {
             Self::Hello(_) | Self::Welcome(_) | Self::Goodbye(_) => HANDSHAKE_VERSION,
             Self::Announce(_) | Self::Restore(_) => 8,
+            Self::Recover(_) | Self::Recovery(_) => RECOVERY_VERSION,
             Self::Console | Self::GetLoad | Self::Load(_) => Load::VERSION_MIN,
             Self::Diagnostics(diagnostics) if !diagnostics.foreign_nodes.is_empty() => 8,
             _ if self.undo_status().is_some() => 9,

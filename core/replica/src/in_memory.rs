@@ -36,7 +36,7 @@ pub trait Storage {
 impl Storage for () {}
 
 /// A node's disk, and the work that waits for it. Each queue has its oldest item first.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Driver<S> {
     /// What survives a crash.
     pub storage: S,

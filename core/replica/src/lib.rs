@@ -1,8 +1,8 @@
 //! One node of raft-kv without I/O, and every decision that it makes.
 //!
 //! A [`Replica`] joins Raft to the store. It admits and answers requests, applies the log, and
-//! decides when to write a checkpoint. [`link`] has the protocol between peers, [`startup`] decides
-//! how a node starts, and [`fencing`] when it must stop for another cluster.
+//! decides when to write a checkpoint. [`link`] has the protocol between peers, and [`lifecycle`]
+//! decides when a node starts, is held, starts again or exits.
 //!
 //! To replicate a state machine of your own, use `raft-kv-consensus` instead. To run a node inside
 //! your program, use `raft-kv-server`.
@@ -95,8 +95,8 @@
 //! The other methods of a replica only report its state, for status pages, metrics and checks.
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
-//! `send` into frames, and frames into inputs. It asks [`startup::decide`] how a node starts, and
-//! runs a [`Fence`](fencing::Fence) to learn when that decision changes.
+//! `send` into frames, and frames into inputs. It starts the replica as the [`lifecycle`] says, and
+//! runs that beside it too.
 //!
 //! The core, not the driver, ensures that no message promises more than is on disk. A message is
 //! released only after its term and the vote cast in that term are durable, and an acknowledgement
@@ -105,17 +105,16 @@
 #![warn(missing_docs)]
 
 mod collector;
-pub mod fencing;
 #[doc(hidden)]
 pub mod in_memory;
+pub mod lifecycle;
 pub mod link;
 mod replica;
-pub mod startup;
 
 pub use collector::Collector;
 pub use replica::{
     Availability, Checked, ClockMessage, Config, Dropped, Effects, Envelope, Fetch, Fetched,
     Freshness, Input, Job, JobKind, JobResult, Leadership, LogRead, LogUpkeep, LoginSetup,
-    Overview, PeerBody, QuotaMessage, ReadView, Recall, Replica, SpeedMessage, StateCheckId,
-    StateCheckMessage, Stop, Testimony, Viewed, Written, storage,
+    Overview, PeerBody, QuotaMessage, ReadView, Recall, Replica, SpeedMessage, Standing,
+    StateCheckId, StateCheckMessage, Stop, Testimony, Viewed, Written, storage,
 };

@@ -32,8 +32,8 @@
 //! # Non-members
 //!
 //! A *non-member* is a peer that this node's configuration does not list. It gets a link, because
-//! it may be a leader that the node has yet to learn of. But it cannot declare the node's directory
-//! stale, and all non-members together may take only the memory of one large message.
+//! it may be a leader that the node has yet to learn of. But all non-members together may take only
+//! the memory of one large message.
 //!
 //! # The order of forwarded writes
 //!
@@ -119,8 +119,8 @@ impl Settings {
     }
 
     /// Redials sooner if all peers are on this machine, where a refused dial costs next to nothing.
-    /// A sole member that [expects no peer](crate::startup::Flags::expects_no_peer) waits only for
-    /// [`Settings::redial_delay_max`], and this leaves most of that time for a busy machine.
+    /// A sole member that [expects no peer](crate::lifecycle::Flags::expects_no_peer) waits only
+    /// for [`Settings::redial_delay_max`], and this leaves most of that time for a busy machine.
     #[must_use]
     pub fn with_local_peers(self, are_local: bool) -> Self {
         let divisor = if are_local { 5 } else { 1 };
@@ -185,10 +185,9 @@ pub enum Output {
     Unlinked(NodeId, Failure),
     /// A peer has answered a ping after this time.
     RoundTrip(NodeId, Duration),
-    /// A member has seen a later start of this node's data directory. The node must start again,
-    /// unconfirmed and with a higher start count. A node that knows no members yet believes any
-    /// peer, just as it follows any leader.
-    StaleDirectory,
+    /// This peer says that it has seen a later start of this node's data directory. The driver
+    /// [reports](crate::lifecycle::Event::OlderCopy) that.
+    StaleDirectory(NodeId),
 }
 
 /// The links of one process. After each call that changes them, the driver handles the
@@ -209,8 +208,6 @@ struct Local {
     cluster: ClusterId,
     identity: PeerId,
     cluster_version: u32,
-    /// Whether the node's configuration is empty, because it has yet to get a leader's log.
-    is_joining: bool,
     rng: Pcg32,
     last_connection: u64,
     outputs: Vec<Output>,
@@ -225,7 +222,6 @@ impl Links {
             rng: Pcg32::seed_from_u64(identity.start.0 ^ identity.node.0.rotate_right(8)),
             identity,
             cluster_version: 0,
-            is_joining: false,
             last_connection: 0,
             outputs: Vec::new(),
         };
@@ -253,7 +249,6 @@ impl Links {
     /// Sets whom to dial. A link outlasts a removal or a change of address, so that the peer can
     /// learn of it.
     pub fn set_members(&mut self, configuration: &Configuration) {
-        self.local.is_joining = configuration.members.is_empty();
         let own_id = self.local.identity.node;
         for id in configuration.members.keys().filter(|id| **id != own_id) {
             self.peers.entry(*id).or_insert_with(|| Peer::new(*id, self.local.settings));

@@ -12,6 +12,7 @@
 // The interface.
 mod effects;
 mod input;
+mod standing;
 
 // The wiring.
 mod apply;
@@ -84,6 +85,7 @@ pub use message::{Envelope, PeerBody};
 pub use quota::QuotaMessage;
 pub use read_view::{ReadView, Viewed};
 pub use speed_check::SpeedMessage;
+pub use standing::Standing;
 pub use state_check::{StateCheckId, StateCheckMessage};
 pub use status::Overview;
 pub use witness::{Leadership, Testimony};
@@ -184,6 +186,9 @@ impl Replica {
         let applied = durable.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let mut rng = Pcg32::seed_from_u64(!config.seed);
         let mut raft = Raft::restore(config.for_raft(), durable, now)?;
+        for hold in config.holds.iter() {
+            raft.step(now, raft::Input::Hint(Hint::Hold(hold)));
+        }
         // The first output only delivers entries, or requests the load that the driver has begun.
         let delivered = raft.output().map_or(applied.index, |output| output.committed.last());
         let mut store = Store::default();
@@ -307,7 +312,8 @@ impl Replica {
             Input::Login(setup) => self.authentication.set(setup),
             Input::Storage(input) => self.on_storage_input(input),
             Input::Recalled(recall) => self.on_recalled(&recall),
-            Input::Confirm => self.hint(Hint::Confirm),
+            Input::Hold(hold) => self.hint(Hint::Hold(hold)),
+            Input::Lift(hold) => self.hint(Hint::Lift(hold)),
             Input::Skipped(entries) => self.storage.checkpoints.on_applied(entries),
             Input::Backup(id) => self.clone_for_backup(id),
             Input::Idle => self.defragment(),
@@ -341,15 +347,17 @@ impl Replica {
         self.state.now = self.state.now.max(now);
         self.work = Work::default();
         let is_loading = self.state.raft.inspect().is_loading();
-        let is_diverged = self.is_diverged();
-        let has_store = !is_loading && !is_diverged;
+        let is_stopped = self.is_stopped();
+        let has_store = !is_loading && !is_stopped;
 
         // 1. Apply. Every later step sees the newest store, and a leader that has just stepped down
         //    still answers the writes that it has committed.
         self.state.delivered = self.state.raft.take_committed().last();
         self.limit_unapplied();
         let mut stall = None;
-        if has_store {
+        // A stopped node learns of no more commits, but needs the users and the revision that the
+        // committed part of its log leads to.
+        if !is_loading {
             self.hash_if_at_target();
             stall = self.apply();
             self.limit_unapplied();
@@ -361,7 +369,7 @@ impl Replica {
         //    availability. This frees room in the window for step 4.
         self.check_speed(stall);
         self.update_availability();
-        if is_diverged {
+        if is_stopped {
             self.abandon_requests();
         } else {
             self.complete_forwards();
@@ -424,14 +432,16 @@ impl Replica {
     /// Whether there are entries to apply, or other work on the store that could delay the
     /// [urgent effects](Self::urgent_effects).
     pub fn has_work(&self) -> bool {
-        let has_work = self.can_apply()
-            || self.watchers.has_work(&self.state.store)
-            || self.has_garbage()
-            || self.exceeds_cache()
-            || self.forwards.has_confirmed(self.state.applied.index)
-            || self.spools.has_work()
-            || self.queries.has_work();
-        has_work && !self.state.raft.inspect().is_loading() && !self.is_diverged()
+        let has_other_work = || {
+            self.watchers.has_work(&self.state.store)
+                || self.has_garbage()
+                || self.exceeds_cache()
+                || self.forwards.has_confirmed(self.state.applied.index)
+                || self.spools.has_work()
+                || self.queries.has_work()
+        };
+        !self.state.raft.inspect().is_loading()
+            && (self.can_apply() || (!self.is_stopped() && has_other_work()))
     }
 
     /// The latest time at which the driver must step [`Input::Wake`].
@@ -476,7 +486,7 @@ impl Replica {
                     self.on_raft_message(raft::Envelope { from, incarnation, to, message });
                 }
             }
-            PeerBody::Testimony(testimony) => self.on_testimony(from, &testimony),
+            PeerBody::Testimony(testimony) => self.on_testimony(from, incarnation, &testimony),
             PeerBody::Forward { ticket, term, .. } if term != self.state.raft.term() => {
                 let response = Err(Error::NotLeader { hint: self.state.raft.leader() });
                 self.send(from, PeerBody::Forwarded { ticket, response });

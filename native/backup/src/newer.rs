@@ -51,7 +51,7 @@ impl Backup {
         })
     }
 
-    fn ancestry(&self) -> Ancestry {
+    pub(crate) fn ancestry(&self) -> Ancestry {
         self.snapshot.store.ancestry(self.snapshot.meta.configuration.cluster_incarnation)
     }
 }

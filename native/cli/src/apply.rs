@@ -78,10 +78,10 @@ pub(super) async fn run(args: ApplyArgs, client: &Client, output: &Output) -> Re
     let is_empty = document.entries.is_empty();
     let entries = std::mem::take(&mut document.entries).into_iter();
     let values = entries.map(|it| ([&args.prefix[..], &it.name].concat().into(), it.value));
-    let desired = Desired { values: values.collect(), prunes: args.prune };
+    let desired = Desired { values: values.collect(), prunes: args.prune, ..Desired::default() };
     let run = Run { args: &args, client, output, desired, progress };
 
-    let (mut plan, limits) = run.plan().await?;
+    let (plan, limits) = run.plan().await?;
     let preview = plan.preview();
     run.show(&plan, &preview)?;
     let deletes = preview.count(Action::Delete);
@@ -117,12 +117,23 @@ pub(super) async fn run(args: ApplyArgs, client: &Client, output: &Output) -> Re
     } else if args.check || args.dry_run {
         return Ok(());
     }
-    if preview.writes() > 0 && !args.yes {
-        confirm(args.source == Path::new("-"))?;
-        run.refresh(&mut plan).await.map_err(|error| run.stopped(error, &plan, &preview))?;
-    }
-    run.write(&mut plan, &preview).await.map_err(|error| run.stopped(error, &plan, &preview))?;
-    run.report(&plan, &preview)
+    run.finish(plan, &preview).await
+}
+
+/// Shows how `prefix` differs from the `desired` keys, asks unless the answer is `yes`, and writes.
+pub(super) async fn write_keys(
+    (prefix, desired): (Bytes, Desired),
+    (dry_run, yes, values): (bool, bool, ValueArgs),
+    client: &Client,
+    output: &Output,
+) -> Result<(), CliError> {
+    let (source, format, prune, check) = (PathBuf::new(), None, false, false);
+    let args = ApplyArgs { prefix, source, format, prune, dry_run, check, yes, values };
+    let run = Run { args: &args, client, output, desired, progress: Progress::new(!output.json) };
+    let (plan, _) = run.plan().await?;
+    let preview = plan.preview();
+    run.show(&plan, &preview)?;
+    if dry_run { Ok(()) } else { run.finish(plan, &preview).await }
 }
 
 /// Why the operator may not mean the deletes of `plan`, as a clause.
@@ -165,6 +176,18 @@ impl Run<'_> {
             CliError::Other { code: "too_large", message, exit_code: 8 }
         })?;
         Ok((plan, limits))
+    }
+
+    /// Asks whether to write what the `preview` has shown, and does so.
+    async fn finish(&self, mut plan: Plan, preview: &Preview) -> Result<(), CliError> {
+        if preview.writes() > 0 && !self.args.yes {
+            confirm(self.args.source == Path::new("-"))?;
+            self.refresh(&mut plan).await.map_err(|error| self.stopped(error, &plan, preview))?;
+        }
+        self.write(&mut plan, preview)
+            .await
+            .map_err(|error| self.stopped(error, &plan, preview))?;
+        self.report(&plan, preview)
     }
 
     async fn refresh(&self, plan: &mut Plan) -> Result<(), CliError> {

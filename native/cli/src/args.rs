@@ -4,6 +4,7 @@ mod etcdctl;
 
 use super::connect::{ConnectArgs, Endpoints};
 use super::purge;
+use super::recover;
 use super::shared::usage_message;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
@@ -116,7 +117,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("History", "history diff undo revert compact purge"),
     ("Monitoring", "status doctor ui top usage events alarm bundle"),
     ("Backups", "backup restore import-etcd"),
-    ("Cluster", "init member transfer upgrade"),
+    ("Cluster", "init member transfer upgrade recover"),
     ("Security", "certs user role auth"),
     ("Other commands", "manual bench completions"),
 ];
@@ -346,6 +347,9 @@ pub(super) enum Command {
     /// Restore a backup or an archive into all nodes of a cluster that has lost its data
     #[command(after_help = restore::EXAMPLES)]
     Restore(restore::RestoreArgs),
+    /// Say what has happened in an emergency, and list or take the ways on
+    #[command(after_help = recover::EXAMPLES)]
+    Recover(recover::RecoverArgs),
     /// Show or finalize a rolling upgrade
     #[command(subcommand, after_help = upgrade::EXAMPLES)]
     Upgrade(upgrade::Command),

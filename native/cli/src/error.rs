@@ -116,7 +116,7 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         Error::NoQuorum
         | Error::NotLeader { .. }
         | Error::Incomplete
-        | Error::Diverged
+        | Error::Held
         | Error::CorruptValue
         | Error::LostChange { .. }
         | Error::Unavailable => 5,

@@ -50,6 +50,7 @@ mod output_file;
 mod past;
 mod purge;
 mod question;
+mod recover;
 mod register;
 mod render;
 mod restore;
@@ -270,6 +271,9 @@ async fn dispatch(
         }
         Command::Restore(args) => {
             restore::run(args, &cluster.addresses, &options, cli.timeout, output).await
+        }
+        Command::Recover(args) => {
+            recover::run(args, &cluster.addresses, options.clone(), cli.timeout, output).await
         }
         Command::Upgrade(command) => upgrade::run(command, survey().await?, &client, output).await,
         Command::Member(command) => {

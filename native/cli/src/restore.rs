@@ -536,8 +536,8 @@ fn has_data(survivors: Vec<(NodeId, String)>) -> Obstacle {
     let verb = if names.len() == 1 { "has" } else { "have" };
     refuse(format!(
         "{} {verb} data that may be newer than the source, so nothing was changed; keep that \
-         data: if a majority has it, the other nodes are resynced by themselves, and otherwise see \
-         raft-cli manual lost-quorum; to give it up on purpose, see \
+         data: if a majority has it, the other nodes are resynced by themselves, and otherwise run \
+         raft-cli recover; to give it up on purpose, see \
          raft-cli manual go-back-to-an-earlier-state",
         Vec::from_iter(names).join(" and ")
     ))

@@ -5,7 +5,7 @@ use super::output::{Output, print, size};
 use super::survey::{Contact, Node, Survey};
 use raft_kv_admin::health::{Health, Level};
 use raft_kv_admin::history;
-use raft_kv_client::ClientError;
+use raft_kv_client::{ClientError, Error};
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::raft::{Configuration, DiskHealth, RoleName};
 use raft_kv_protocol::request::{Status, StoreStatus};
@@ -54,7 +54,10 @@ fn print_nodes(survey: &Survey) -> io::Result<()> {
             match result {
                 Ok(Contact { status, .. }) => {
                     let mark = if leader == Some(id) { " *" } else { "" };
-                    let role = role_label(status.role, id, &configuration);
+                    let role = match status.hold() {
+                        Some(_) => "HELD".to_owned(),
+                        None => role_label(status.role, id, &configuration),
+                    };
                     let mut log = format!("log: {} entries", status.last_index);
                     let is_learner = configuration.learners.contains_key(&id);
                     if is_learner && let Some(lag @ 1..) = survey.lag(id) {
@@ -74,6 +77,9 @@ fn print_nodes(survey: &Survey) -> io::Result<()> {
                 }
                 Err(ClientError::Unreachable { .. }) => {
                     writeln!(out, "  Node {id}: {:<9} (unreachable)", "DOWN")?;
+                }
+                Err(ClientError::Api(Error::Held)) => {
+                    writeln!(out, "  Node {id}: {:<9} (in another cluster)", "HELD")?;
                 }
                 Err(error) => {
                     writeln!(out, "  Node {id}: {:<9} ({})", "REJECTED", error.code())?;

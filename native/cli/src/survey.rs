@@ -14,7 +14,7 @@ use raft_kv_client::{ClientError, ConnectOptions, Monitor};
 use raft_kv_net::clock::wall_time;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{ClusterId, NodeId};
-use raft_kv_protocol::raft::RoleName;
+use raft_kv_protocol::raft::{Hold, RoleName};
 use raft_kv_protocol::request::Status;
 use raft_kv_protocol::telemetry::bundle::{ClockOffset, Diagnostics};
 use std::collections::BTreeMap;
@@ -76,13 +76,19 @@ impl Survey {
         let listed = (1..).map(NodeId).map(Route::Listed).zip(addresses.iter().cloned());
         let mut attempts: FuturesUnordered<_> = listed.map(|(it, at)| attempt(it, at)).collect();
         let mut search = Search::default();
-        let mut listed_left = addresses.len();
+        let (mut listed_left, mut results) = (addresses.len(), Vec::new());
         while let Some((route, address, result)) = attempts.next().await {
             listed_left -= usize::from(matches!(route, Route::Listed(_)));
             let may_dial =
                 |own: &str| options.may_dial_members() && !addresses.iter().any(|it| it == own);
-            let further = search.add(&route, address, result, &may_dial)?;
-            attempts.extend(further.into_iter().map(|(it, at)| attempt(it, at)));
+            // A held node may belong to a cluster that has been replaced, so the others come first.
+            let is_stopped = result.as_ref().is_ok_and(Contact::is_stopped);
+            results.insert(if is_stopped { results.len() } else { 0 }, (route, address, result));
+            let count = if listed_left == 0 { results.len() } else { usize::from(!is_stopped) };
+            for (route, address, result) in results.drain(..count) {
+                let further = search.add(&route, address, result, &may_dial)?;
+                attempts.extend(further.into_iter().map(|(it, at)| attempt(it, at)));
+            }
             if listed_left == 0 && search.members.keys().all(|id| search.found.contains_key(id)) {
                 break;
             }
@@ -184,6 +190,10 @@ impl Node {
 }
 
 impl Contact {
+    fn is_stopped(&self) -> bool {
+        self.status.hold().is_some_and(Hold::stops)
+    }
+
     async fn diagnose(&mut self) {
         let diagnostics = self.monitor.diagnostics().await;
         self.is_denied = diagnostics.as_ref().is_err_and(is_denied);
@@ -223,7 +233,8 @@ async fn attempt(
 
 fn most_recent<'a>(contacts: impl Iterator<Item = &'a Contact>) -> Option<&'a Status> {
     contacts.map(|contact| &contact.status).max_by_key(|status| {
-        ((status.role == RoleName::Leader).then_some(status.term), status.commit_index, status.term)
+        let led_term = (status.role == RoleName::Leader).then_some(status.term);
+        (led_term, status.hold().is_none(), status.commit_index, status.term)
     })
 }
 
@@ -250,16 +261,20 @@ impl Search {
         mut result: Result<Contact, ClientError>,
         may_dial: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<(Route, String)>, ClientError> {
+        let is_stopped = result.as_ref().is_ok_and(Contact::is_stopped);
         if let Ok(Contact { monitor, .. }) = &result {
             let have = monitor.welcome.cluster;
             let want = *self.cluster.get_or_insert(have);
             if have != want {
                 let mismatch = ClientError::Api(Error::ClusterMismatch { have, want });
-                if matches!(route, Route::Listed(_)) {
+                if is_stopped {
+                    result = Err(Error::Held.into());
+                } else if matches!(route, Route::Listed(_)) {
                     return Err(mismatch);
+                } else {
+                    // Behind a tunnel, a member's address can lead to another cluster.
+                    result = Err(mismatch);
                 }
-                // Behind a tunnel, a member's address can lead to another cluster.
-                result = Err(mismatch);
             }
         }
         let contact = match (result, route) {

@@ -156,11 +156,8 @@ impl Connection {
     /// Logs in, unless authentication is off or the node has no users yet. If such a node later
     /// asks for a log-in, the caller must connect again.
     async fn log_in(&mut self, address: &str, login: &Login) -> Result<(), ClientError> {
-        let token = login.token().clone().map(Credentials::Token);
-        let password = login.password().cloned();
-        let password = password.map(|(user, password)| Credentials::Password { user, password });
         let mut result = Ok(());
-        for credentials in token.into_iter().chain(password) {
+        for credentials in login.credentials() {
             let response = self.present(credentials).await;
             result = match response.map_err(|reason| unreachable(address, reason))? {
                 Ok(token) => {

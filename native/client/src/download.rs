@@ -46,12 +46,8 @@ impl Client {
         // A linearizable read leaves the client at a node that has a quorum.
         self.revision().await?;
         let (visit, deadline) = (self.endpoints.visit(), Instant::now() + self.timeout);
-        let (address, mut connection) =
-            self.endpoints.connect(visit, deadline, self.timeout).await?;
-        let request = websocket::encode(&Frame::Backup, Encoding::Binary);
-        let sent = connection.socket.send(request).await;
-        sent.map_err(|error| unreachable(&address, error.to_string()))?;
-        Ok(Download { connection, address, timeout: self.timeout.max(CHUNK_TIMEOUT_MIN) })
+        let (address, connection) = self.endpoints.connect(visit, deadline, self.timeout).await?;
+        Download::start(connection, address, &Frame::Backup, self.timeout).await
     }
 
     /// Reads a page of the committed log `after` an index, or none of its entries without one. It
@@ -73,6 +69,18 @@ impl Client {
 }
 
 impl Download {
+    /// Sends the `request` for a backup to the node at `address`.
+    pub(crate) async fn start(
+        mut connection: Connection,
+        address: String,
+        request: &Frame,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let sent = connection.socket.send(websocket::encode(request, Encoding::Binary)).await;
+        sent.map_err(|error| unreachable(&address, error.to_string()))?;
+        Ok(Self { connection, address, timeout: timeout.max(CHUNK_TIMEOUT_MIN) })
+    }
+
     /// Receives the next chunk. Must not be called after the last one.
     ///
     /// # Errors

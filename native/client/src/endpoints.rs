@@ -6,7 +6,7 @@ use crate::link::{Link, lock};
 use crate::options::ConnectOptions;
 use raft_kv_net::websocket::Encoding;
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::id::{ClusterId, NodeId};
+use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -156,6 +156,10 @@ impl Endpoints {
         let (options, cluster) = (&self.options, self.cluster());
         let connection =
             Connection::open(&address, options, cluster, Encoding::Binary, deadline, each).await?;
+        // Such a node may belong to a cluster that has been replaced, and has no leader to name.
+        if connection.welcome.incarnation == Incarnation::UNKNOWN {
+            return Err(Error::Held.into());
+        }
         if *lock(&self.state).cluster.get_or_insert(connection.welcome.cluster)
             != connection.welcome.cluster
         {

@@ -1,6 +1,7 @@
 //! Asks one node about itself, without retries. None of this needs a quorum.
 
 use crate::connection::Connection;
+use crate::download::Download;
 use crate::error::{ClientError, unreachable};
 use crate::options::ConnectOptions;
 use futures_util::SinkExt as _;
@@ -8,11 +9,12 @@ use raft_kv_net::clock::wall_time;
 use raft_kv_net::websocket::{self, Encoding, next_frame};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId};
+use raft_kv_protocol::recovery::{Report, Step};
 use raft_kv_protocol::request::{ClusterIdentity, Reply, Request, Status};
 use raft_kv_protocol::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_protocol::telemetry::node_history::{Cursor, NodeHistory};
 use raft_kv_protocol::telemetry::{ClientUsage, Load};
-use raft_kv_protocol::wire::{Frame, RestoreRefusal, RestoreStep, Welcome};
+use raft_kv_protocol::wire::{Frame, RECOVERY_VERSION, RestoreRefusal, RestoreStep, Welcome};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -150,6 +152,25 @@ impl Monitor {
             Frame::RestoreAccepted(result) => Ok(result),
             _ => Err(self.unexpected()),
         }
+    }
+
+    /// Takes a [`Step`] other than a backup. The inner error says why the node has declined.
+    pub async fn recover(&mut self, step: Step) -> Result<Result<Report, String>, ClientError> {
+        if self.welcome.version < RECOVERY_VERSION {
+            return Ok(Err("it runs a release from before raft-cli recover".to_owned()));
+        }
+        match self.ask(&Frame::Recover(Box::new(step))).await? {
+            Frame::Recovery(result) => Ok(result.map(|report| *report)),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Requests a backup of the node's own state, even if that is held. It needs the role `root`.
+    pub async fn backup(mut self) -> Result<Download, ClientError> {
+        let closed = || unreachable(&self.address, "connection closed");
+        let connection = self.connection.take().ok_or_else(closed)?;
+        let request = Frame::Recover(Box::new(Step::Backup));
+        Download::start(connection, self.address, &request, self.timeout).await
     }
 
     /// Waits, and answers the node's pings meanwhile, so that it keeps the connection.

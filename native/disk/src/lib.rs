@@ -15,16 +15,14 @@
 //! | [`measurements`] | The durations of fsyncs, and the events and samples that a node keeps |
 //!
 //! [`identity`] says whose directory it is, [`markers`] has the small files that a start leaves,
-//! [`quarantine`] sets corrupt files aside, and [`fence`] marks a replaced node. The remaining
-//! modules are what its threads share with those of the server: errors, a way to stop the node, and
-//! file descriptors.
+//! and [`quarantine`] sets corrupt files aside. The remaining modules are what its threads share
+//! with those of the server: errors, a way to stop the node, and file descriptors.
 
 pub mod background;
 pub mod clones;
 pub mod descriptors;
 pub mod error;
 pub mod fatal;
-pub mod fence;
 pub mod files;
 pub mod identity;
 pub mod log;

@@ -18,61 +18,41 @@ use tracing::warn;
 pub enum Marker {
     /// `raft-kv init` has [permitted](crate::startup::permission) a bootstrap.
     Bootstrap,
-    /// `raft-kv confirm` asks for a [confirmation](crate::startup::confirmation).
-    Confirm,
     /// The URL of a waiting node's archive, for `raft-kv init` to see.
     Archive,
     /// The incarnation of the cluster whose data the directory has; see [`super::quarantine`].
     ClusterIncarnation,
-    /// The node has [stopped](crate::startup::halt), because its state differed from the
-    /// majority's.
-    Diverged,
     /// The last start had `--force-new-cluster`.
     Forced,
+    /// Why the node is held; see [`crate::startup::hold`].
+    Hold,
     /// The member's name and cluster token; see [`crate::startup::labels`].
     Labels,
-    /// The node has [stopped](crate::startup::halt) with committed writes that the majority lacks.
-    LostWrites,
-    /// Where the directory was at the last start; see [`crate::startup::confirmation`].
+    /// Where the directory was at the last start; see [`crate::startup::place`].
     Place,
     /// See `Recollection`.
     Recollection,
-    /// The node has [stopped](crate::startup::halt), because its cluster was replaced.
-    Replaced,
     /// The node began with a restored state.
     Restored,
     /// A restore has begun, and not finished.
     Restoring,
     /// See [`crate::startup::succession`].
     Succession,
-    /// Release 0.4 has [stopped](crate::startup::halt) the node for an older cluster at its
-    /// addresses.
-    Superseded,
-    /// The node is [unconfirmed](crate::startup::confirmation).
-    Unconfirmed,
-    /// The replacement whose fence `raft-kv unfence` has taken back.
-    Unfenced,
 }
 
 /// The file names of all markers.
-pub(crate) const NAMES: [&str; Marker::Unfenced as usize + 1] = [
+pub(crate) const NAMES: [&str; Marker::Succession as usize + 1] = [
     "bootstrap",
-    "confirm",
     "archive",
     "cluster-incarnation",
-    "diverged",
     "forced",
+    "hold",
     "labels",
-    "lost-writes",
     "place",
     "recollection",
-    "replaced",
     "restored",
     "restoring",
     "succession",
-    "superseded",
-    "unconfirmed",
-    "unfenced",
 ];
 
 impl Marker {
@@ -80,7 +60,7 @@ impl Marker {
     pub fn of(self, dir: &Path) -> MarkerFile {
         match self {
             // Only the node may create `member`, and an operator may be another user.
-            Self::Bootstrap | Self::Confirm => self.within(dir),
+            Self::Bootstrap => self.within(dir),
             _ => self.within(&layout::files(dir)),
         }
     }
@@ -93,7 +73,7 @@ impl Marker {
 
 /// The place of a marker, which need not exist.
 #[derive(Clone, Debug)]
-pub struct MarkerFile(PathBuf);
+pub struct MarkerFile(pub(crate) PathBuf);
 
 impl MarkerFile {
     pub(crate) fn path(&self) -> &Path {
@@ -172,14 +152,11 @@ mod tests {
             (Marker::Bootstrap, "dir/bootstrap"),
             (Marker::Archive, "dir/member/archive"),
             (Marker::ClusterIncarnation, "dir/member/cluster-incarnation"),
-            (Marker::Diverged, "dir/member/diverged"),
             (Marker::Forced, "dir/member/forced"),
             (Marker::Labels, "dir/member/labels"),
-            (Marker::Replaced, "dir/member/replaced"),
             (Marker::Restored, "dir/member/restored"),
             (Marker::Restoring, "dir/member/restoring"),
             (Marker::Succession, "dir/member/succession"),
-            (Marker::Superseded, "dir/member/superseded"),
         ] {
             assert_eq!(marker.of(Path::new("dir")).path(), Path::new(path));
         }

@@ -6,9 +6,8 @@
 //! meaning to the [markers](crate::markers), with which a start or an operator tells a later start
 //! something.
 
-pub mod confirmation;
 pub mod etcd_directory;
-pub mod halt;
+pub mod hold;
 pub mod labels;
 pub mod permission;
 pub mod place;

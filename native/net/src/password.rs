@@ -7,6 +7,15 @@ use raft_kv_protocol::api::Secret;
 use raft_kv_protocol::error::Error;
 use std::ops::RangeInclusive;
 
+/// The name of the file that proves `secret`; see
+/// [`Credentials::DataDirectory`](raft_kv_protocol::wire::Credentials::DataDirectory). Whoever can
+/// only list the directory cannot tell the secret from it.
+pub fn proof_name(secret: &Secret) -> String {
+    let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, secret.expose());
+    let digits = hash.as_ref().iter().map(|byte| format!("{byte:02x}"));
+    format!("recover-{}", String::from_iter(digits))
+}
+
 /// The supported costs of bcrypt. Each step doubles the time. A node hashes one password at a time,
 /// so guesses against a costlier hash would make the log-ins of other users time out.
 pub const BCRYPT_COSTS: RangeInclusive<u32> = 4..=14;

@@ -17,6 +17,7 @@ mod init;
 mod member_address;
 pub(crate) mod methods;
 pub(crate) mod monitoring;
+mod recover;
 mod relay;
 pub(crate) mod restore;
 pub(crate) mod server;

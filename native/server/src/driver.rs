@@ -29,7 +29,7 @@ use crate::net::hosts::AllowedHosts;
 use crate::net::limits::ConnectionLimits;
 use crate::settings::Settings;
 use crate::transport::Transport;
-use crate::view::{Position, ReplicaView};
+use crate::view::ReplicaView;
 use audit::Audit;
 use clients::{Clients, is_new_work};
 use fetcher::Fetcher;
@@ -38,7 +38,7 @@ use jobs::Jobs;
 use loader::Loader;
 use observers::{Observers, PendingReport};
 use quota_log::QuotaLog;
-use raft_kv_consensus::{Configuration, Event, Member};
+use raft_kv_consensus::{Configuration, Entry, Event, Member};
 use raft_kv_disk::error::NodeError;
 use raft_kv_disk::fatal::Fatal;
 use raft_kv_disk::files::undo;
@@ -49,15 +49,15 @@ use raft_kv_disk::transfer::backup::StateClone;
 use raft_kv_net::clock::{Clock, wall_time};
 use raft_kv_net::password::random_bytes;
 use raft_kv_protocol::api::{AuthInfo, Secret, WatchRequest};
-use raft_kv_protocol::error::{ConfChangeError, Error, Limit};
+use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Incarnation, Revision, Ticket};
 use raft_kv_protocol::request::{Reply, Resources, Response};
 use raft_kv_protocol::time::Instant;
+use raft_kv_replica::lifecycle;
 use raft_kv_replica::link::Links;
 use raft_kv_replica::storage::StorageInput;
 use raft_kv_replica::{Collector, Effects, Input, LogUpkeep, LoginSetup, Replica, Stop};
 use raft_kv_store::journal::StoreFiles;
-use raft_kv_store::values::CorruptFile;
 use shared_reads::{SHARED_READS_MIN, SharedReads};
 use std::collections::BTreeMap;
 use std::future::{poll_fn, ready};
@@ -65,8 +65,9 @@ use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
-use tokio::sync::{SetOnce, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::task::yield_now;
+use tracing::warn;
 use transcript::Transcript;
 use values::ValueWatch;
 
@@ -104,10 +105,8 @@ pub(crate) fn resources(
 pub(crate) struct Driver {
     shared: Shared,
     fatal: Fatal,
-    /// Set, with the reason, if the stored state turns out to be corrupt.
-    pub(crate) corruption: Arc<SetOnce<String>>,
-    /// Set if the log cannot be replayed before a corrupt value is repaired.
-    pub(crate) replay_corruption: Arc<SetOnce<CorruptFile>>,
+    /// Why the replica cannot go on, as last reported to the lifecycle.
+    stop: Option<Stop>,
     replica: Replica,
     clock: Clock,
     writer: WriterHandle,
@@ -122,8 +121,8 @@ pub(crate) struct Driver {
     jobs: Jobs,
     loader: Loader,
     last_ticket: Ticket,
-    /// The backups that wait for their clone of the state.
-    backups: BTreeMap<Ticket, oneshot::Sender<StateClone>>,
+    /// The backups that wait for their clone of the state, and the entries that follow it.
+    backups: BTreeMap<Ticket, (oneshot::Sender<StateClone>, Vec<Entry>)>,
     fetcher: Fetcher,
     next_report: PendingReport,
     backlog: Backlog,
@@ -155,8 +154,7 @@ impl Driver {
             transcript: Transcript::new(&shared.settings.identity, &configuration),
             shared,
             fatal,
-            corruption: Arc::default(),
-            replay_corruption: Arc::default(),
+            stop: None,
             replica,
             clock,
             writer,
@@ -238,10 +236,10 @@ impl Driver {
             }
             let effects = self.replica.effects_within(self.clock.now(), &mut self.clients);
             let stop = effects.stop;
-            if let Some(reason @ (Stop::Outdated { .. } | Stop::TooSmall { .. })) = stop {
-                self.stop(reason);
-            }
-            if self.fatal.check().is_err() {
+            if matches!(stop, Some(Stop::Outdated { .. } | Stop::TooSmall { .. })) {
+                // The leader must not get the acknowledgement with which it would promote the node.
+                return self.report_stop(stop);
+            } else if self.fatal.check().is_err() {
                 return;
             }
             let overview = self.replica.overview();
@@ -254,7 +252,7 @@ impl Driver {
                 self.quota_log.update_disk(self.replica.full_disk(), settings);
                 self.values.log(status.values, self.replica.last_corruption());
             }
-            stop.into_iter().for_each(|reason| self.stop(reason));
+            self.report_stop(stop);
             self.replica.step(self.clock.now(), Input::Idle);
             self.publish_memory();
             let deadline =
@@ -359,12 +357,13 @@ impl Driver {
                     }
                     self.replica.step(now, Input::Watch { stream, flow, caller, request });
                 }
-                Inbound::CloneState(reply) => {
+                Inbound::CloneState { reply, wants_tail } => {
                     self.last_ticket = self.last_ticket.next();
-                    self.backups.insert(self.last_ticket, reply);
+                    let tail = wants_tail.then(|| self.replica.unapplied_entries());
+                    self.backups.insert(self.last_ticket, (reply, tail.unwrap_or_default()));
                     self.replica.step(now, Input::Backup(self.last_ticket));
                 }
-                Inbound::Position(reply) => _ = reply.send(Position::of(&self.replica)),
+                Inbound::Standing(reply) => _ = reply.send(self.replica.standing()),
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::Storage(input) => self.replica.step(now, input.into()),
                 Inbound::Fetched(fetched) => self.replica.step(now, Input::Fetched(fetched)),
@@ -375,9 +374,15 @@ impl Driver {
                     if last == self.replica.raft().snapshot_last() =>
                 {
                     match error {
-                        RecoveryError::Corrupt(reason) => drop(self.corruption.set(reason)),
+                        RecoveryError::Corrupt(reason) => {
+                            self.shared.transport.life.report(lifecycle::Event::Corrupt(reason));
+                        }
                         RecoveryError::Value(corruption) => {
-                            drop(self.replay_corruption.set(corruption));
+                            warn!(
+                                "{corruption}, and the log compares a value in it; starting again \
+                                 to repair it"
+                            );
+                            self.shared.transport.life.report(lifecycle::Event::CorruptValue);
                         }
                         RecoveryError::Unsupported(file, format) => {
                             self.fatal.set(unsupported_error(&file, format));
@@ -526,8 +531,8 @@ impl Driver {
             self.writer.old_entries.set_retention(retention);
         }
         for (ticket, snapshot) in backups {
-            if let (Some(reply), Some(snapshot)) = (self.backups.remove(&ticket), snapshot) {
-                let _ = reply.send(StateClone::new(ticket, *snapshot, &self.writer));
+            if let (Some((reply, tail)), Some(state)) = (self.backups.remove(&ticket), snapshot) {
+                let _ = reply.send(StateClone::new(ticket, *state, tail, &self.writer));
             }
         }
     }
@@ -546,34 +551,11 @@ impl Driver {
         }
     }
 
-    /// Stops the node, or has it start again without its data.
-    fn stop(&self, reason: Stop) {
-        let Settings { identity, options, capacity_bytes, disk_bytes, .. } = &*self.shared.settings;
-        let too_small =
-            |reason| NodeError::other(format!("this node is too small to join: {reason}"));
-        self.fatal.set(match reason {
-            Stop::Outdated { required } => {
-                let (node, supported) = (identity.node, options.cluster_version_max);
-                let reason = ConfChangeError::TooOld { node, supported, required };
-                NodeError::identity(format!("{reason}, and keep its data directory"))
-            }
-            Stop::TooSmall { limit: Limit::Disk, needed_bytes } => too_small(format!(
-                "its disk can hold {disk_bytes} bytes, and the cluster needs {needed_bytes}; give \
-                 it a disk like those of the other members"
-            )),
-            Stop::TooSmall { needed_bytes, .. } => too_small(format!(
-                "its capacity is {capacity_bytes} bytes, and the data needs {needed_bytes}; give \
-                 it more memory, or compact the history and delete keys"
-            )),
-            Stop::LostValue(corruption) => NodeError::other(format!(
-                "{corruption}, and a logged write compares a value in it; restore a backup, or \
-                 rescue the other keys with raft-kv export --salvage"
-            )),
-            Stop::Resync(corruption) => {
-                let reason = format!("{corruption}, and no member has a copy any more");
-                return drop(self.corruption.set(reason));
-            }
-        });
+    /// Tells the lifecycle once that the replica cannot go on.
+    fn report_stop(&mut self, stop: Option<Stop>) {
+        if let Some(stop) = stop.filter(|stop| self.stop.replace(*stop) != Some(*stop)) {
+            self.shared.transport.life.report(lifecycle::Event::Stop(stop));
+        }
     }
 
     /// Shares the estimate of the replica's memory. What it has dropped counts until it is freed.

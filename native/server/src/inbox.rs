@@ -16,7 +16,6 @@ pub(crate) use watch::{WatchSink, WatchStream, Watched};
 
 use crate::budget::Charge;
 use crate::metrics::requests::RequestKind;
-use crate::view::Position;
 use intake::Intake;
 use prefixes::PrefixTables;
 use raft_kv_disk::reports::Reports;
@@ -29,6 +28,7 @@ use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{EntryId, Ticket};
 use raft_kv_protocol::request::{Request, Response};
 use raft_kv_protocol::wire::PeerId;
+use raft_kv_replica::Standing;
 use raft_kv_replica::storage::StorageInput;
 use raft_kv_replica::{Fetched, Input, JobResult};
 use raft_kv_store::fair::Holder;
@@ -58,10 +58,10 @@ pub enum Inbound {
     OpenWatchStream(Ticket, WatchSink),
     /// A message on a watch stream, with its place among those that the stream may queue.
     Watch(Ticket, Caller, WatchRequest, Option<OwnedSemaphorePermit>),
-    /// Asks for a clone of the applied state, for a backup.
-    CloneState(oneshot::Sender<StateClone>),
-    /// Asks for what the node announces.
-    Position(oneshot::Sender<Position>),
+    /// Asks for a clone of the applied state, for a backup, and perhaps for the rest of the log.
+    CloneState { reply: oneshot::Sender<StateClone>, wants_tail: bool },
+    /// Asks for what the node's lifecycle depends on.
+    Standing(oneshot::Sender<Standing>),
     /// A job of the replica has finished.
     JobDone(JobResult),
     /// A report about the disk.
@@ -154,11 +154,11 @@ impl Inputs {
 }
 
 impl Inbox {
-    /// The node's present position, or `None` if the driver has stopped.
-    pub(crate) async fn position(&self) -> Option<Position> {
-        let (reply, position) = oneshot::channel();
-        self.send(Inbound::Position(reply)).await;
-        position.await.ok()
+    /// The node's present standing, or `None` if the driver has stopped.
+    pub(crate) async fn standing(&self) -> Option<Standing> {
+        let (reply, standing) = oneshot::channel();
+        self.send(Inbound::Standing(reply)).await;
+        standing.await.ok()
     }
 
     /// The counts of the clients' recent operations.

@@ -40,6 +40,7 @@ mod budget;
 mod driver;
 mod embed;
 mod inbox;
+mod life;
 mod memory;
 mod metrics;
 mod net;
@@ -68,8 +69,6 @@ pub use transport::source::{SourceSurvey, survey_source};
 pub mod data_dir {
     pub use crate::options::directory_path::check_path;
     pub use raft_kv_disk::files::datadir::create_empty;
-    pub use raft_kv_disk::startup::confirmation::confirm;
-    pub use raft_kv_disk::startup::halt::unfence;
     pub use raft_kv_disk::startup::permission::create as permit_bootstrap;
     pub use raft_kv_disk::transfer::export::{Salvage, read, salvage};
     pub use raft_kv_disk::transfer::import::{check_target, create};

@@ -14,11 +14,12 @@ mod discovery;
 mod force;
 mod init;
 mod inquiry;
+mod lifecycle;
 mod load_shedding;
-mod reconsider;
-mod records;
-mod refusal;
+mod messages;
+mod recollection;
 pub(crate) mod resources;
+mod rewrite;
 mod standby;
 mod systemd;
 
@@ -38,7 +39,7 @@ use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use futures_util::future::OptionFuture;
 use load_shedding::Sampler;
-use raft_kv_consensus::{Configuration, Extensions, Member};
+use raft_kv_consensus::{Configuration, Extensions, Holds, Member};
 use raft_kv_disk::error::NodeError;
 use raft_kv_disk::fatal::Fatal;
 use raft_kv_disk::files::node_history::Recorder;
@@ -51,7 +52,6 @@ use raft_kv_disk::startup::recovery::Opened;
 use raft_kv_disk::startup::restored;
 use raft_kv_disk::system::limits::{MEMORY_BYTES_DEFAULT, memory_bytes};
 use raft_kv_disk::system::process::ProcessMemory;
-use raft_kv_disk::transfer::upload;
 use raft_kv_log::wal::{SEGMENT_BYTES, Wal};
 use raft_kv_net::address::{host_and_port, is_loopback};
 use raft_kv_net::clock::Clock;
@@ -60,12 +60,13 @@ use raft_kv_protocol::config::{Limits, ValueLimits};
 use raft_kv_protocol::id::Incarnation;
 use raft_kv_protocol::request::Request;
 use raft_kv_protocol::telemetry::bundle::NodeSettings;
-use raft_kv_protocol::wire::RestoreOrder;
-use raft_kv_replica::startup::{Answer, Decision, Refusal};
+use raft_kv_replica::lifecycle::{Decision, Event, Opening, Restart};
 use raft_kv_replica::{Config, Input, Replica, link};
 use raft_kv_store::capacity::write_bytes_max;
 use resources::MemoryPlan;
 use standby::Standby;
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::runtime;
@@ -73,31 +74,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-/// The reason why an incarnation stopped running.
-enum Exit {
-    /// The node was shut down, or its [fatal error](Control::fatal) is set.
-    Stopped,
-    /// The node has decided to stop.
-    Refused(Box<Refusal>),
-    /// These answers have changed what an empty node does, so it restarts. The options have the id
-    /// and the members that the incarnation has resolved.
-    Decided(Box<NodeOptions>, Vec<Answer>),
-    /// The data directory is corrupt for this reason, so the node restarts as a new incarnation.
-    Corruption(String),
-    /// A peer has seen a later start of the data directory, so the node restarts with a higher
-    /// count. It is then unconfirmed, unless it was vouched for.
-    Stale { is_vouched_for: bool },
-    /// An entry in the log compares a corrupt value. The node restarts with its data, and leaves
-    /// the whole log to the replica, which can get a copy from another member.
-    ReplayCorruption,
-    /// A leader's snapshot does not fit on the disk. The node restarts with its data, which frees
-    /// the part that it has received, and asks for a new one.
-    NoSpaceForSnapshot,
-    /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
-    Init,
-    /// `raft-cli restore` has uploaded a backup, so the node restores it and restarts.
-    /// The options have the id and the members that the incarnation has resolved.
-    Restore(Box<RestoreOrder>, Box<NodeOptions>),
+/// How a run has ended, after which the node starts again.
+struct Previous {
+    restart: Restart,
+    /// The options, with the id and the members that the run has resolved.
+    options: NodeOptions,
 }
 
 /// The threads of an incarnation. They are joined outside its runtime, because that blocks.
@@ -123,8 +104,8 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         let mut threads = Threads::default();
         let last = previous.as_ref();
         let run = run_incarnation(options, &mut listener, tls, clock, control, last, &mut threads);
-        let exit = control.fatal.catch_panic(|| runtime.block_on(run)).unwrap_or(Ok(Exit::Stopped));
-        if matches!(exit, Ok(Exit::Stopped | Exit::Refused(_)) | Err(_)) {
+        let exit = control.fatal.catch_panic(|| runtime.block_on(run)).unwrap_or(Ok(None));
+        if !matches!(exit, Ok(Some(_))) {
             // Clients must fail over even if a failed disk keeps the writer from exiting.
             listener.stop_listening();
         }
@@ -141,10 +122,9 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         }
         let _ = threads.writer.map(JoinHandle::join);
         control.fatal.check()?;
-        match previous.insert(exit?) {
-            Exit::Stopped => return Ok(()),
-            Exit::Refused(reason) => return Err(refusal::execute(options, reason)),
-            _ => {}
+        previous = exit?;
+        if previous.is_none() {
+            return Ok(());
         }
     }
 }
@@ -173,7 +153,8 @@ fn data_ports(options: &NodeOptions) -> impl Iterator<Item = &Port> {
     options.ports.iter().filter(|port| port.traffic != Traffic::Metrics)
 }
 
-/// Runs one incarnation, from bootstrap to shutdown.
+/// Runs one incarnation, from bootstrap to shutdown. Returns `None` if the node was shut down, or
+/// its [fatal error](Control::fatal) is set.
 ///
 /// `previous` is how the last run in this process has ended, if there was one.
 /// The caller must join `threads`.
@@ -183,42 +164,33 @@ async fn run_incarnation(
     tls: &Tls,
     clock: Clock,
     control: &Control,
-    previous: Option<&Exit>,
+    previous: Option<&Previous>,
     threads: &mut Threads,
-) -> Result<Exit, NodeError> {
-    let is_continued = matches!(previous, Some(Exit::Decided(..) | Exit::Stale { .. }));
-    let is_greeted = is_continued || matches!(previous, Some(Exit::Corruption(_)));
+) -> Result<Option<Previous>, NodeError> {
+    let restart = previous.map(|previous| &previous.restart);
+    let is_continued = matches!(restart, Some(Restart::Decided(_) | Restart::OlderCopy { .. }));
+    let is_greeted = is_continued || matches!(restart, Some(Restart::Corrupt(_)));
     let memory = options.memory_bytes.or_else(|| memory_bytes(options.request_bytes_max));
     let memory = memory.unwrap_or(MEMORY_BYTES_DEFAULT);
     let plan =
         MemoryPlan::for_requests(memory, options.request_bytes_max, options.needed_txn_ops())?;
     let console = &control.hooks.console;
     let mut standby = Standby::new(listener, tls, control);
-    if let Some(Exit::Restore(order, resolved)) = previous {
-        let progress = standby.begin("restoring a backup")?;
-        if let Err(error) = upload::restore(&resolved.data_dir, resolved.id, order, &progress) {
-            warn!("cannot restore the uploaded backup: {error}");
-        }
-    }
+    let failure = match previous {
+        Some(Previous { restart, options }) => rewrite::carry_out(restart, options, &mut standby)?,
+        None => None,
+    };
     let is_marked = permission::exists(&options.data_dir, options.archive.is_some());
     let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
     let bootstrapped = tokio::select! {
         biased;
-        () = control.stop.wait() => return Ok(Exit::Stopped),
-        bootstrapped = bootstrap(options, tls, &mut standby, previous) => bootstrapped?,
+        () = control.stop.wait() => return Ok(None),
+        bootstrapped = bootstrap(options, tls, &mut standby, previous, clock) => bootstrapped?,
     };
     drop(standby);
-    let Bootstrapped {
-        ref options,
-        decision,
-        fence,
-        is_unconfirmed,
-        mut opened,
-        start,
-        peers,
-        addresses,
-        warnings,
-    } = bootstrapped;
+    let Bootstrapped { ref options, opening, mut opened, start, peers, addresses, warnings } =
+        bootstrapped;
+    let Opening { decision, record, running, .. } = opening;
     let files = opened.dir.path().to_owned();
     let own = capacity::Own::measure(plan, options);
     let capacity_bytes = own.memory_bytes;
@@ -231,7 +203,8 @@ async fn run_incarnation(
     let recollection = Recollection::of(identity.incarnation, recollection);
     let settings = Settings {
         options: options.clone(),
-        fence,
+        running,
+        failure,
         identity,
         start,
         tls: tls.clone(),
@@ -247,12 +220,12 @@ async fn run_incarnation(
     let capacity = plan.capacity(options.connections_max);
     let api = Arc::new(Api::new(settings, inbox, metrics, capacity, control.hooks.page, clock));
     let Api { settings, view, inbox, metrics, transport, .. } = &*api;
-    let mut state = opened.take_state(match previous {
-        Some(Exit::ReplayCorruption) => usize::MAX,
+    let mut state = opened.take_state(match restart {
+        Some(Restart::Repair) => usize::MAX,
         _ => inbox.limits().log_keep_bytes,
     });
     let (mut replica, writer, disk_state, thread) =
-        restore(options, inbox, metrics, &control.fatal, opened, clock, is_unconfirmed)?;
+        restore(options, inbox, metrics, &control.fatal, opened, clock, record.holds)?;
     replica.step(clock.now(), Input::Recalled(Box::new(recollection.history.clone())));
     transport.update_links(|links, _| {
         recollection.peers.iter().for_each(|(node, process)| links.recall(*node, *process));
@@ -288,15 +261,14 @@ async fn run_incarnation(
     threads.server = Some(Server::start(&api, listener)?);
     let gauge = control.hooks.memory.clone().unwrap_or_else(|| Arc::new(ProcessMemory::open()));
     threads.sampler = Some(Sampler::start(api.clone(), gauge).map_err(NodeError::cannot_start)?);
-    records::start(&api, &files, is_unconfirmed);
+    tokio::spawn(recollection::store(view.recollection.subscribe(), files.clone()));
     tokio::spawn(announce::run_rounds(transport.clone()));
     let shared = api.for_driver();
     let fatal = control.fatal.clone();
     let old_entries = writer.old_entries.clone();
     let snapshot_lacks_space = writer.snapshot_lacks_space.clone();
+    let standing = replica.standing();
     let mut driver = Driver::new(shared, fatal, replica, clock, writer, console.clone());
-    let corruption = driver.corruption.clone();
-    let replay_corruption = driver.replay_corruption.clone();
     driver.start_undo(state.as_mut())?;
     let monitor = DiskMonitor { path: files, old_entries };
     tokio::spawn(monitor.run(metrics.clone(), inbox.reports()));
@@ -321,35 +293,30 @@ async fn run_incarnation(
     if is_by_address {
         tokio::spawn(by_address::announce_readiness(view.clone()));
     }
+    let report = |event: Event| transport.life.report(event);
+    let report_events = async {
+        tokio::join!(
+            async {
+                snapshot_lacks_space.wait().await;
+                report(Event::NoSpace);
+            },
+            init::follow_marker(settings, view, is_marked, &transport.life),
+            OptionFuture::from(is_by_address.then_some(async {
+                by_address::removed(settings, view, inbox).await;
+                report(Event::Removed);
+            })),
+        );
+        pending::<Infallible>().await
+    };
     let notifies_systemd = control.hooks.notifies_systemd && systemd::is_enabled();
     tokio::select! {
         () = control.stop.wait() => {}
-        () = transport.stale_directory.wait() => {
-            let is_vouched_for = inbox.position().await.is_some_and(|own| own.is_vouched_for);
-            return Ok(Exit::Stale { is_vouched_for });
+        restart = lifecycle::run(&api, standing, record) => {
+            return Ok(Some(Previous { restart: restart?, options: options.clone() }));
         }
-        reason = corruption.wait() => return Ok(Exit::Corruption(reason.clone())),
-        corruption = replay_corruption.wait() => {
-            warn!("{corruption}, and the log compares a value in it; starting again to repair it");
-            return Ok(Exit::ReplayCorruption);
-        }
-        () = snapshot_lacks_space.wait() => {
-            warn!(
-                "the disk has no room for the leader's snapshot beside this node's old data, so \
-                 the transfer starts again; free some space or enlarge the disk, or else stop the \
-                 node, empty {}, and start it again",
-                options.data_dir.display()
-            );
-            return Ok(Exit::NoSpaceForSnapshot);
-        }
-        exit = reconsider::run(&api, &decision) => return Ok(exit),
-        error = by_address::removed(settings, view, inbox), if is_by_address => return Err(error),
-        () = init::requested(settings, view, is_marked) => return Ok(Exit::Init),
-        order = api.restore_orders.committed.wait() => {
-            return Ok(Exit::Restore(Box::new(order.clone()), Box::new(options.clone())));
-        }
+        never = report_events => match never {},
         never = systemd::report(inbox), if notifies_systemd => match never {},
-        _ = control.fatal.wait() => return Ok(Exit::Stopped),
+        _ = control.fatal.wait() => return Ok(None),
     }
 
     let report_stopping = OptionFuture::from(notifies_systemd.then(systemd::report_stopping));
@@ -361,7 +328,7 @@ async fn run_incarnation(
         () = shut_down => {}
         _ = control.fatal.wait() => {}
     }
-    Ok(Exit::Stopped)
+    Ok(None)
 }
 
 /// The settings that the node reports to clients. They must not include secrets.
@@ -493,7 +460,7 @@ fn restore(
     fatal: &Fatal,
     opened: Opened,
     clock: Clock,
-    is_unconfirmed: bool,
+    holds: Holds,
 ) -> Result<Restored, NodeError> {
     let Opened { dir, identity, durable, replayed, log, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
@@ -509,7 +476,7 @@ fn restore(
         bootstrap_delay: Some(link::Settings::new(&options.timing).redial_delay_max()),
         expects_no_peer: bootstrap::flags(options).expects_no_peer(),
         is_restored: restored::is_restored(&options.data_dir),
-        is_unconfirmed,
+        holds,
         no_duplicates: true,
         seed: random()?,
         extensions: Extensions::default(),

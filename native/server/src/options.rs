@@ -361,6 +361,16 @@ impl NodeOptions {
         Ok(())
     }
 
+    /// The message for an id that `--cluster` has no address for.
+    pub(crate) fn outside_of(&self, list: &[String]) -> String {
+        format!(
+            "--id {} is outside the list of {1} addresses; give a number from 1 to {1}, or a new \
+             node's own address as --listen",
+            self.id,
+            list.len()
+        )
+    }
+
     fn validate_addresses(&self) -> Result<(), String> {
         let Self { id, address, mode, .. } = self;
         let (BootstrapMode::Cluster(cluster)
@@ -370,14 +380,8 @@ impl NodeOptions {
             return Err(format!("{cluster:?} is malformed; give one lowercase host:port per item"));
         }
         match (mode, address_of(*id, cluster)) {
-            (BootstrapMode::Cluster(_), None)
-                if address.is_empty() || cluster.contains(address) =>
-            {
-                Err(format!(
-                    "--id {id} is outside the list of {0} addresses; give a number from 1 to {0}, \
-                     or a new node's own address as --listen",
-                    cluster.len()
-                ))
+            (BootstrapMode::Cluster(_), None) if address.is_empty() => {
+                Err(self.outside_of(cluster))
             }
             (BootstrapMode::Cluster(_), Some(listed)) if listed != address => {
                 Err(format!("node {id} is listed at {listed}, not at {address}; use one address"))

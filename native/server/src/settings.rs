@@ -5,7 +5,7 @@ use raft_kv_client::ConnectOptions;
 use raft_kv_disk::identity::Identity;
 use raft_kv_net::tls::NodeTls;
 use raft_kv_protocol::id::{NodeId, StartId};
-use raft_kv_replica::fencing::Fence;
+use raft_kv_replica::lifecycle::Running;
 use std::sync::Arc;
 
 /// A node's options, and what it has found out at startup.
@@ -33,8 +33,10 @@ pub struct Settings {
     pub has_quarantined_data: bool,
     /// Whether the node was started with etcd's flags.
     pub runs_as_etcd: bool,
-    /// The node's fence, as it was at startup.
-    pub fence: Fence,
+    /// The node's lifecycle, as it was at startup.
+    pub running: Running,
+    /// Why the node could not carry out the order for which it has started again, if so.
+    pub failure: Option<String>,
 }
 
 /// A node's certificates, for each side that uses TLS. With one port, both sides have the same.

@@ -13,7 +13,6 @@ pub(crate) mod accept;
 pub(crate) mod announce;
 pub(crate) mod authenticate;
 pub(crate) mod dial;
-pub(crate) mod fencing;
 pub(crate) mod handshake;
 pub(crate) mod links;
 pub(crate) mod probe;

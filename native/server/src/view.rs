@@ -4,18 +4,15 @@ mod recollection;
 
 pub(crate) use recollection::Recollection;
 
-use raft_kv_consensus::{Configuration, Event, Goal, Raft};
-use raft_kv_disk::startup::recovery::{Content, Inspected};
-use raft_kv_protocol::announcement::{LastWrite, Standing};
+use raft_kv_consensus::{Configuration, Event, Goal, Hold, Holds, Raft};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Index, NodeId, Revision};
-use raft_kv_replica::startup::Halt;
 use raft_kv_replica::{Availability, Freshness, Overview, Replica};
 use raft_kv_store::auth::Auth;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 /// The replica's state as of its latest effects. Each value has its own cell, so that a new
@@ -34,8 +31,9 @@ pub(crate) struct ReplicaView {
     overview: watch::Sender<Option<Overview>>,
     membership: watch::Sender<Membership>,
     has_started: watch::Sender<bool>,
-    halted: SetOnce<Halt>,
-    confirmed: SetOnce<()>,
+    knows_users: AtomicBool,
+    /// See [`Inspection::holds`](raft_kv_consensus::Inspection::holds).
+    pub(crate) holds: watch::Sender<Holds>,
     /// What the node keeps for its next start.
     pub(crate) recollection: watch::Sender<Recollection>,
 }
@@ -50,52 +48,6 @@ pub(crate) struct Membership {
     pub(crate) is_learner: bool,
     /// The index of that configuration, if it is committed.
     settled_at: Option<Index>,
-}
-
-/// An owned [`Standing`].
-#[derive(Clone, Debug, Default)]
-pub struct Position {
-    pub(crate) configuration: Configuration,
-    pub(crate) has_formed: bool,
-    pub(crate) has_data: bool,
-    pub(crate) has_leader: bool,
-    pub(crate) last_write: LastWrite,
-    /// See [`Inspection::is_vouched_for`](raft_kv_consensus::Inspection::is_vouched_for).
-    pub(crate) is_vouched_for: bool,
-}
-
-impl Position {
-    pub(crate) fn of(replica: &Replica) -> Self {
-        let Standing { configuration, has_formed, has_data, has_leader, last_write } =
-            replica.standing();
-        let is_vouched_for = replica.raft().inspect().is_vouched_for();
-        Self {
-            configuration: configuration.clone(),
-            has_formed,
-            has_data,
-            has_leader,
-            last_write,
-            is_vouched_for,
-        }
-    }
-
-    /// The position of a node that has yet to start on the `inspected` directory.
-    pub(crate) fn before_start(inspected: &Inspected) -> Self {
-        let Content::Intact(recovered) = &inspected.content else {
-            return Self { has_data: !inspected.has_no_log(), ..Self::default() };
-        };
-        Self {
-            configuration: recovered.configuration().cloned().unwrap_or_default(),
-            has_formed: recovered.has_formed(),
-            has_data: !inspected.has_no_log(),
-            ..Self::default()
-        }
-    }
-
-    pub(crate) fn standing(&self) -> Standing<'_> {
-        let Self { ref configuration, has_formed, has_data, has_leader, last_write, .. } = *self;
-        Standing { configuration, has_formed, has_data, has_leader, last_write }
-    }
 }
 
 impl ReplicaView {
@@ -131,14 +83,8 @@ impl ReplicaView {
                 info!("accepting watches and gRPC connections");
             }
         }
-        for event in events {
-            match event {
-                Event::Diverged { .. } => _ = self.halted.set(Halt::Diverged),
-                Event::HoldsLostWrites { .. } => _ = self.halted.set(Halt::LostWrites),
-                Event::Confirmed => _ = self.confirmed.set(()),
-                _ => {}
-            }
-        }
+        self.knows_users.store(replica.knows_users(), Release);
+        update(&self.holds, raft.inspect().holds());
     }
 
     /// Updates what probes read. The driver must call this before it sends the responses to the
@@ -234,19 +180,20 @@ impl ReplicaView {
         }
     }
 
-    /// Whether the node has stopped serving, because its state differs from the majority's.
+    /// See [`Replica::knows_users`].
+    pub(crate) fn knows_users(&self) -> bool {
+        self.knows_users.load(Acquire)
+    }
+
+    /// Whether the node is held, or would be without a leader.
+    pub(crate) fn has_holds(&self) -> bool {
+        *self.holds.borrow() != Holds::default()
+    }
+
+    /// Whether the node is held, because its state or its history differs from the majority's.
     pub(crate) fn has_diverged(&self) -> bool {
-        self.halted.initialized()
-    }
-
-    /// Resolves once the node [has diverged](Self::has_diverged), to the way in which it has.
-    pub(crate) async fn halted(&self) -> Halt {
-        *self.halted.wait().await
-    }
-
-    /// Resolves once a node that has started unconfirmed is confirmed.
-    pub(crate) async fn confirmed(&self) {
-        self.confirmed.wait().await;
+        let holds = *self.holds.borrow();
+        holds.contains(Hold::Diverged) || holds.contains(Hold::LostWrites)
     }
 }
 

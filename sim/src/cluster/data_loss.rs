@@ -13,7 +13,7 @@ use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use raft_kv_consensus::{Body, Configuration, Durable, Message};
 use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId};
-use raft_kv_replica::startup::Decision;
+use raft_kv_replica::lifecycle::Event;
 use raft_kv_replica::{Envelope, PeerBody};
 
 /// A node's first incarnation equals its ID. Later incarnations are numbered upwards from here.
@@ -83,7 +83,7 @@ impl Cluster {
         let Some(mut disk) = backup else { return Ok(()) };
         let is_copied = mix(self.options.seed ^ self.counters.crashes).is_multiple_of(4);
         if is_copied {
-            disk.set_unconfirmed(true);
+            disk.mark_as_copy();
         }
         let is_stale = self.atlas().is_stale_start_detected(index, disk.starts() + 1);
         if self.roll_back(index, disk, is_copied || is_stale)? {
@@ -132,7 +132,7 @@ impl Cluster {
     /// Restarts a node with corrupt data as an unadmitted incarnation, if it decides on that.
     pub(super) fn start_new_incarnation(&mut self, index: usize, reason: &str) -> Check {
         let (node, reason) = (Some(Endpoint::Node(self.nodes[index].id)), reason.to_owned());
-        if let Decision::Stop(_) = self.decide(index, None) {
+        if self.decide(index, None, None).is_err() {
             self.trace.record(self.now, node, TraceEvent::StartRefused { reason });
             self.is_loss_reported = true;
             return Ok(());
@@ -223,18 +223,10 @@ impl Cluster {
         is_stale
     }
 
-    /// Restarts a running node after a peer reported its directory as stale.
-    pub(super) fn restart_stale_node(&mut self, node: NodeId) -> Check {
-        let index = self.index_of(node);
+    /// Tells a running node that `peer` takes its directory for stale.
+    pub(super) fn report_stale_directory(&mut self, node: NodeId, peer: NodeId) -> Check {
         self.coverage.sometimes.hit(Point::StaleBackupDetectedLater);
-        let replica = self.nodes[index].replica();
-        let is_vouched_for = replica.is_some_and(|it| it.raft().inspect().is_vouched_for());
-        self.crash(index)?;
-        if !is_vouched_for {
-            self.nodes[index].disk.set_unconfirmed(true);
-        }
-        self.nodes[index].disk.on_stale();
-        self.start(index)
+        self.reconsider(self.index_of(node), Some(Event::OlderCopy(peer)))
     }
 
     /// Lets the node's disk catch up on its idle-time work: deleting old files and marking the log.

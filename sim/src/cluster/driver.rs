@@ -131,14 +131,15 @@ impl Cluster {
         self.trigger_on_effects(self.nodes[index].id, &effects);
         let checkpoint = self.divert_checkpoint(&mut effects);
         let Some(replica) = &self.nodes[index].replica else { return Ok(()) };
-        let (id, mut is_confirmed) = (self.nodes[index].id, false);
+        let id = self.nodes[index].id;
+        let has_other_holds =
+            replica.raft().inspect().holds() != self.nodes[index].disk.record().holds;
         for event in &effects.events {
             self.trace.event(self.now, id, event);
             match event {
                 RaftEvent::BecameLeader { .. } => self.counters.elections += 1,
                 RaftEvent::TimeoutNowReceived { .. } => self.transfer_campaigns += 1,
                 RaftEvent::QuorumLost { .. } => self.is_loss_reported = true,
-                RaftEvent::Confirmed => is_confirmed = true,
                 RaftEvent::SnapshotTaken { .. } => self.counters.snapshots_taken += 1,
                 RaftEvent::SnapshotInstalled { .. } => {
                     self.counters.snapshots_installed += 1;
@@ -160,8 +161,8 @@ impl Cluster {
             let check = check.and_then(|()| self.check_command_time(index, &effects));
             self.tolerate(check)?;
         }
-        if is_confirmed {
-            self.nodes[index].disk.set_unconfirmed(false);
+        if has_other_holds {
+            self.reconsider(index, None)?;
         }
         if let Some(recall) = effects.recall.take() {
             self.nodes[index].recall = *recall;

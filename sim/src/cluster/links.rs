@@ -16,6 +16,7 @@ use raft_kv_protocol::id::{Incarnation, NodeId, Process, StartId, Ticket};
 use raft_kv_protocol::request::Request;
 use raft_kv_protocol::time::Instant;
 use raft_kv_protocol::wire::{Frame, PeerId};
+use raft_kv_replica::lifecycle::{self, Action, Restart};
 use raft_kv_replica::link::{self, ConnectionId, Failure, Links, Output, Part, PeerFrame, Prefix};
 use raft_kv_replica::{Envelope, Input, PeerBody, Replica};
 use raft_kv_store::fair::Flow;
@@ -167,7 +168,7 @@ impl Cluster {
                     self.coverage.sometimes.hit_if(is_one_way, Point::LinkedOneWay);
                     self.nodes[index].peer_processes.insert(peer.node, peer.process());
                 }
-                Output::StaleDirectory => self.restart_stale_node(id)?,
+                Output::StaleDirectory(peer) => self.report_stale_directory(id, peer)?,
                 Output::Unlinked(..) | Output::RoundTrip(..) => {}
             }
         }
@@ -176,8 +177,8 @@ impl Cluster {
     }
 
     /// Lets a process that is no member link with a node, forward a write, and say that the node's
-    /// directory is stale. Neither may have an effect on a node that knows the members. The
-    /// checker notices the write, since no client has asked for it.
+    /// directory is stale. The checker notices the write, since no client has asked for it. And a
+    /// node that knows of other voters must not give up its vote.
     pub(crate) fn visit_as_non_member(&mut self, id: NodeId, request: Request) -> Check {
         let (index, caller) = (self.index_of(id), self.options.trusted_caller());
         let node = &mut self.nodes[index];
@@ -206,11 +207,18 @@ impl Cluster {
             PeerFrame::Packet(link::Packet { parts, ..Default::default() }),
         );
         links.receive(now, connection, Frame::Goodbye(Error::OlderCopy { node: id }).into());
-        let is_joining = replica.raft().configuration().members.is_empty();
+        let (standing, mut running) = (replica.standing(), node.running.clone());
+        let may_doubt = standing.configuration.all_voters().all(|voter| voter == id);
         for output in links.take_outputs() {
-            ensure(output != Output::StaleDirectory || is_joining, Property::NoLoss, || {
-                format!("node {id} doubts its data on the word of a non-member")
-            })?;
+            if let (Output::StaleDirectory(peer), Some(running)) = (&output, &mut running) {
+                running.report(lifecycle::Event::OlderCopy(*peer));
+                let doubts = running.poll(&standing, Vec::new()).iter().any(|action| {
+                    matches!(action, Action::Restart(Restart::OlderCopy { is_doubted: true }))
+                });
+                ensure(may_doubt || !doubts, Property::NoLoss, || {
+                    format!("node {id} doubts its data on the word of a non-member")
+                })?;
+            }
             if let Output::Step(input @ Input::Peer(_)) = output {
                 self.coverage.sometimes.hit(Point::NonMemberIgnored);
                 self.deliver(id, input)?;

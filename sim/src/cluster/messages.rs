@@ -83,7 +83,7 @@ impl Cluster {
         if let (Endpoint::Node(from), Endpoint::Node(to)) = (from, to)
             && self.is_stale_sender(from, to, flight.start)
         {
-            return self.restart_stale_node(from).map(|()| None);
+            return self.report_stale_directory(from, to).map(|()| None);
         }
         self.deliver_flight(flight)
     }

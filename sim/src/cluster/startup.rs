@@ -2,7 +2,7 @@
 //! and rebuilds its state from the snapshot and the log, and then restores its Raft.
 
 use crate::checker::{Check, CheckFailure, Property, check_foreign_leader, ensure};
-use crate::cluster::state::Cluster;
+use crate::cluster::state::{Cluster, address};
 use crate::disk::{Found, Recovered, lacks_a_file, with_bad_bytes};
 use crate::memory::Memory;
 use crate::network::Endpoint;
@@ -16,20 +16,11 @@ use raft_kv_log::wal::{ReplayError, Snapshot};
 use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
 use raft_kv_protocol::id::{Index, NodeId, Revision};
 use raft_kv_protocol::time::Instant;
-use raft_kv_replica::startup::Decision;
+use raft_kv_replica::lifecycle::{Decision, Opening, Restart};
 use raft_kv_replica::storage::StorageInput;
 use raft_kv_replica::{Config, Input, Replica};
 use raft_kv_store::journal::undo::UndoSettings;
 use std::time::Duration;
-
-/// How a starting node applies the committed entries that follow its snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Replay {
-    /// While it loads its state, so that they are never all in memory.
-    WhileLoading,
-    /// Through the replica, which can get a copy of a corrupt value that an entry compares.
-    ThroughReplica,
-}
 
 /// What a node has prepared for its replica.
 struct Prepared {
@@ -45,14 +36,11 @@ struct Prepared {
 impl Cluster {
     /// Starts a node from its disk. It becomes a new incarnation if the directory is corrupt.
     pub(crate) fn start(&mut self, index: usize) -> Check {
-        if self.options.native_fast_paths {
-            self.start_with(index, Replay::WhileLoading)
-        } else {
-            self.start_with(index, Replay::ThroughReplica)
-        }
+        self.start_after(index, None)
     }
 
-    fn start_with(&mut self, index: usize, replay: Replay) -> Check {
+    /// The same for a node whose last run in this process has ended with a restart.
+    pub(super) fn start_after(&mut self, index: usize, after: Option<&Restart>) -> Check {
         self.checker.on_true_time(self.now);
         if !self.nodes.iter().any(|node| node.is_up()) {
             self.checker.on_blackout();
@@ -78,7 +66,7 @@ impl Cluster {
         ensure(disk.is_corrupt() || !found.is_last_record_corrupt(), Property::Recovery, || {
             format!("node {id} takes a torn write for corruption, and may need an operator")
         })?;
-        self.follow_decision(index, &found)?;
+        self.follow_decision(index, &found, after)?;
         let Recovered { durable, snapshot, .. } = self.open_directory(index, found)?;
         let base = durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
         let undo = self.open_undo(index, Index(base + durable.entries.len() as u64));
@@ -92,7 +80,8 @@ impl Cluster {
             skipped: LogSize::default(),
             storage_inputs: self.opening_inputs(index, undo),
         };
-        if replay == Replay::WhileLoading {
+        // Only the replica can get a copy of a corrupt value that an entry compares.
+        if self.options.native_fast_paths && after != Some(&Restart::Repair) {
             match self.rebuild_state(index, &mut prepared, undo) {
                 Ok(()) => {}
                 Err(ReplayError::Value(_)) => {
@@ -100,7 +89,7 @@ impl Cluster {
                     self.coverage.sometimes.hit(Point::RestartedForRepair);
                     let disk = &mut self.nodes[index].disk;
                     disk.crash(&mut self.disk_random, &mut self.coverage.sometimes);
-                    return self.start_with(index, Replay::ThroughReplica);
+                    return self.start_after(index, Some(&Restart::Repair));
                 }
                 Err(error) => return Err(cannot_load(id, error)),
             }
@@ -109,26 +98,23 @@ impl Cluster {
     }
 
     /// Records what a node with a readable directory has decided.
-    fn follow_decision(&mut self, index: usize, found: &Found) -> Check {
-        let decision = self.decide(index, Some(found));
-        let mut is_doubted = found.is_last_record_corrupt();
-        while self.atlas().is_stale_start_detected(index, self.nodes[index].disk.starts() + 1) {
-            self.nodes[index].disk.on_stale();
-            is_doubted = true;
+    fn follow_decision(&mut self, index: usize, found: &Found, after: Option<&Restart>) -> Check {
+        let opening = self.decide(index, Some(found), after).map_err(|refusal| {
+            let facts = format!("node {} refuses to start: {refusal:?}", self.nodes[index].id);
+            CheckFailure { property: Property::StatedIntent, facts }
+        })?;
+        let Opening { decision, starts, record, mut running, .. } = opening;
+        for peer in &self.nodes {
+            running.fence.on_linked(peer.id, &address(peer.id));
         }
         let node = &mut self.nodes[index];
-        match decision {
-            Decision::Stop(refusal) => {
-                let facts = format!("node {} refuses to start: {refusal:?}", node.id);
-                return Err(CheckFailure { property: Property::StatedIntent, facts });
-            }
-            Decision::Resume { is_unconfirmed } => node.disk.set_unconfirmed(is_unconfirmed),
-            _ if is_doubted => node.disk.set_unconfirmed(true),
-            // If the first incarnations know each other from the start, no entry lists them.
-            Decision::Join(_) | Decision::Wait(_) if !node.is_first_incarnation() => {
-                node.disk.give_up_bootstrap();
-            }
-            _ => {}
+        node.disk.store(record);
+        node.disk.skip_to_start(starts);
+        node.running = Some(running);
+        // If the first incarnations know each other from the start, no entry lists them.
+        if matches!(decision, Decision::Join(_) | Decision::Wait(_)) && !node.is_first_incarnation()
+        {
+            node.disk.give_up_bootstrap();
         }
         Ok(())
     }
@@ -196,7 +182,7 @@ impl Cluster {
             bootstrap_delay: self.options.native_fast_paths.then_some(bootstrap_delay),
             expects_no_peer: false,
             is_restored: false,
-            is_unconfirmed: node.disk.is_unconfirmed(),
+            holds: node.disk.record().holds,
             no_duplicates: self.options.network.no_duplicates,
             seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),
             extensions: self.options.extensions,

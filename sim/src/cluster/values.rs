@@ -10,6 +10,7 @@ use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
 use raft_kv_protocol::request::Wait;
 use raft_kv_protocol::time::Instant;
+use raft_kv_replica::lifecycle;
 use raft_kv_replica::storage::{CloneHolder, StorageInput};
 use raft_kv_replica::{Effects, Input, Job, JobKind, Replica, Stop};
 use std::collections::BTreeSet;
@@ -84,9 +85,11 @@ impl Cluster {
     pub(super) fn resync_if_needed(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
         match node.stop.filter(|_| node.replica.is_some()) {
-            Some(Stop::Resync(corruption)) if self.atlas().may_lose(index, Loss::Detected) => {
-                self.crash(index)?;
-                self.start_new_incarnation(index, &corruption.to_string())
+            Some(stop @ Stop::Resync(_)) if self.atlas().may_lose(index, Loss::Detected) => {
+                self.reconsider(index, Some(lifecycle::Event::Stop(stop)))
+            }
+            Some(stop @ Stop::Outvoted(_)) => {
+                self.reconsider(index, Some(lifecycle::Event::Stop(stop)))
             }
             _ => Ok(()),
         }

@@ -4,14 +4,14 @@ use crate::disk::{Append, Disk};
 use crate::sometimes::Sometimes;
 use raft_kv_consensus::{Configuration, HardState, Member, SnapshotMeta};
 use raft_kv_log::wal::{DiskWrite, Owner, Snapshot};
-use raft_kv_protocol::announcement::{Intent, Standing, Succession};
+use raft_kv_protocol::announcement::{Intent, Succession};
 use raft_kv_protocol::api::{Bump, CLUSTER_VERSION_MAX};
-use raft_kv_protocol::id::{ClusterId, EntryId, Incarnation, NodeId};
+use raft_kv_protocol::id::{self, ClusterId, EntryId, Incarnation, NodeId, StartId};
 use raft_kv_protocol::time::{Instant, UnixTime};
-use raft_kv_replica::fencing::Fence;
 use raft_kv_replica::in_memory::Driver;
-use raft_kv_replica::startup::{self, Content, Decision, Flags, Halt};
-use raft_kv_replica::{Config, Effects, Input, Recall, Replica};
+use raft_kv_replica::lifecycle::{self, Decision, Event, Flags, Opening, Running};
+use raft_kv_replica::{Config, Effects, Input, Recall, Replica, Standing, Stop};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const SEGMENT_BYTES: u64 = 64 << 10;
@@ -52,27 +52,37 @@ pub(super) struct Purpose {
 pub(super) struct Directory {
     pub(super) disk: Disk,
     /// What a start finds in it, apart from the log.
-    pub(super) markers: startup::Directory,
-    pub(super) purpose: Purpose,
+    pub(super) markers: lifecycle::Directory,
+    /// Whether it has the marker of `init`.
+    pub(super) is_permitted: bool,
+    /// The process of each peer's latest link.
+    pub(super) peers: BTreeMap<NodeId, id::Process>,
     recall: Recall,
     is_restored: bool,
+    // Only the checks know the rest.
+    pub(super) purpose: Purpose,
+    pub(super) has_data: bool,
+    /// Whether it is an old copy, and has not been confirmed since.
+    pub(super) is_rolled_back: bool,
+    /// The machines that have told it of its cluster's data while it was empty.
+    pub(super) has_met_data_on: BTreeSet<usize>,
 }
 
 /// A running node.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Process {
     pub(super) replica: Replica,
-    pub(super) fence: Fence,
-    /// What it has decided at its start.
-    pub(super) started: Decision,
+    pub(super) running: Running,
+    pub(super) id: id::Process,
+    /// Whether the lifecycle has news since it was last polled.
+    pub(super) has_news: bool,
     pub(super) last_round: Instant,
-    /// The last other cluster whose member has dialed it.
-    pub(super) dialed_by: Option<ClusterId>,
+    stop: Option<Stop>,
     /// Serves the snapshots that followers are receiving.
     driver: Driver<()>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Machine {
     /// The flags of its node, if one was ever installed.
     pub(super) flags: Option<Flags>,
@@ -97,8 +107,13 @@ impl Directory {
     pub(super) fn empty(owner: Owner) -> Self {
         Self {
             disk: Disk::new(owner, SEGMENT_BYTES, false),
-            markers: startup::Directory { cluster: owner.cluster, ..Default::default() },
+            markers: lifecycle::Directory { cluster: owner.cluster, ..Default::default() },
+            is_permitted: false,
+            peers: BTreeMap::new(),
             purpose: Purpose::default(),
+            has_data: false,
+            is_rolled_back: false,
+            has_met_data_on: BTreeSet::new(),
             recall: Recall::default(),
             is_restored: false,
         }
@@ -117,20 +132,45 @@ impl Directory {
         let last = backup.snapshot.meta.last;
         let configuration = Configuration::initial(&numbered(addresses));
         let meta = SnapshotMeta { last, time: store.last_command_time(), configuration };
-        let hard_state = Some(HardState { term: last.term, vote: None });
-        let write = DiskWrite { hard_state, ..DiskWrite::installing(&Snapshot { meta, store }) };
-
-        let mut directory = Self { is_restored: true, ..Self::empty(owner) };
-        let found = directory.disk.read().expect("the disk is empty");
-        directory.disk.open(Instant(0), found, &mut Sometimes::default());
-        directory.write(Instant(0), write);
-        directory.markers.succession = Some(Succession {
+        let succession = Succession {
             intent,
             source,
             source_cluster: backup.cluster,
             source_addresses: backup.addresses(),
-        });
+        };
+        Self::beginning_with(owner, &Snapshot { meta, store }, succession)
+    }
+
+    /// The directory of an initial member of a cluster whose first state is `snapshot`.
+    pub(super) fn beginning_with(
+        owner: Owner,
+        snapshot: &Snapshot,
+        succession: Succession,
+    ) -> Self {
+        let hard_state = Some(HardState { term: snapshot.meta.last.term, vote: None });
+        let write = DiskWrite { hard_state, ..DiskWrite::installing(snapshot) };
+        let mut directory = Self { is_restored: true, has_data: true, ..Self::empty(owner) };
+        let found = directory.disk.read().expect("the disk is empty");
+        directory.disk.open(Instant(0), found, &mut Sometimes::default());
+        directory.write(Instant(0), write);
+        directory.markers.succession = Some(succession);
         directory
+    }
+
+    /// The state with the whole log applied, as an export has it.
+    pub(super) fn state(&self) -> Snapshot {
+        let found = self.disk.read().expect("the disk is intact");
+        let mut state = found.snapshot.unwrap_or_default();
+        for entry in &found.durable.entries {
+            state.apply(entry).expect("the log is intact");
+        }
+        state
+    }
+
+    /// What `node` knows of the log before it starts.
+    pub(super) fn standing(&self, node: NodeId) -> Standing {
+        let config = Config::new(node, self.disk.incarnation(), Vec::new(), 0);
+        Standing { has_leader: false, ..self.read(config, Instant(0)).0.standing() }
     }
 
     /// Makes a write durable at once.
@@ -143,7 +183,7 @@ impl Directory {
     }
 
     /// A replica with this directory's log, which nothing has stepped yet, and its stored state.
-    pub(super) fn read(&self, config: Config, now: Instant) -> (Replica, Option<Snapshot>) {
+    fn read(&self, config: Config, now: Instant) -> (Replica, Option<Snapshot>) {
         let found = self.disk.read().expect("the disk is intact");
         let config = Config { is_restored: self.is_restored, ..config };
         (Replica::restore(config, found.durable, now).expect("the log is valid"), found.snapshot)
@@ -157,22 +197,24 @@ impl Machine {
 
     /// Whether its directory had a log or a snapshot when that was last observed.
     pub(super) fn has_data(&self) -> bool {
-        self.directory.as_ref().is_some_and(|own| own.markers.content != Content::Empty)
+        self.directory.as_ref().is_some_and(|own| own.has_data)
     }
 
     /// Opens the directory, and runs the node as it has decided.
-    pub(super) fn run(&mut self, started: Decision, now: Instant, seed: u64) {
-        let flags = self.flags.clone().expect("a node is installed");
+    pub(super) fn run(&mut self, opening: Opening, now: Instant, seed: u64) {
+        let Opening { decision, starts, record, running, .. } = opening;
+        let flags = self.flags.as_ref().expect("a node is installed");
         let directory = self.directory.as_mut().expect("a start creates the directory");
-        let has_founded =
-            matches!(started, Decision::Resume { .. }) && directory.markers.is_initial_member;
-        directory.markers.is_initial_member = has_founded || started == Decision::Create;
-        let addresses =
-            if directory.markers.is_initial_member { &flags.initial_members[..] } else { &[] };
+        let markers = &mut directory.markers;
+        let has_founded = decision == Decision::Resume && markers.is_initial_member;
+        markers.is_initial_member = has_founded || decision == Decision::Create;
+        (markers.starts, markers.is_doubted, markers.record) = (starts, false, record);
+        let addresses = if markers.is_initial_member { &flags.initial_members[..] } else { &[] };
+        let incarnation = directory.disk.incarnation();
         let config = Config {
-            is_unconfirmed: started == Decision::Resume { is_unconfirmed: true },
+            holds: markers.record.holds,
             bootstrap_delay: Some(Duration::from_millis(100)),
-            ..Config::new(flags.node, directory.disk.incarnation(), numbered(addresses), seed)
+            ..Config::new(flags.node, incarnation, numbered(addresses), seed)
         };
         let (mut replica, snapshot) = directory.read(config, now);
         let found = directory.disk.read().expect("the disk is intact");
@@ -182,11 +224,15 @@ impl Machine {
         if let Some(snapshot) = snapshot {
             replica.step(now, Input::SnapshotLoaded(Box::new(snapshot)));
         }
-        let markers = startup::Directory { is_doubted: false, ..directory.markers.clone() };
-        let fence = Fence::new(flags, markers);
-        let driver = Driver::default();
-        self.process =
-            Some(Process { replica, fence, started, last_round: now, dialed_by: None, driver });
+        self.process = Some(Process {
+            replica,
+            running,
+            id: id::Process { incarnation, start: StartId::new(starts, seed as u32) },
+            has_news: true,
+            last_round: now,
+            stop: None,
+            driver: Driver::default(),
+        });
     }
 
     /// Lets the node work until it is idle. Returns its messages, replies and events.
@@ -218,6 +264,9 @@ impl Machine {
             if let Some(recall) = effects.recall {
                 directory.recall = *recall;
             }
+            if let Some(stop) = effects.stop.filter(|it| process.stop.replace(*it) != Some(*it)) {
+                process.report(Event::Stop(stop));
+            }
             all.send.extend(effects.send);
             all.reply.extend(effects.reply);
             all.events.extend(effects.events);
@@ -225,11 +274,13 @@ impl Machine {
                 break;
             }
         }
-        let inspection = process.replica.raft().inspect();
-        let markers = &mut directory.markers;
-        markers.content = Content::of(process.standing());
-        markers.is_doubted = inspection.is_unconfirmed();
-        markers.marker = inspection.holds_lost_writes().then_some(Halt::LostWrites);
+        let raft = process.replica.raft();
+        process.has_news |= raft.inspect().holds() != directory.markers.record.holds;
+        directory.has_data = raft.log().last_index().0 > 0;
+        directory.is_permitted &= raft.inspect().known_commit().0 == 0;
+        // A sole voter confirms itself, which proves nothing.
+        directory.is_rolled_back &= raft.inspect().is_unconfirmed()
+            || raft.leader().is_none_or(|leader| leader == raft.id());
         all
     }
 
@@ -247,13 +298,15 @@ impl Machine {
 }
 
 impl Process {
-    pub(super) fn standing(&self) -> Standing<'_> {
-        self.replica.standing()
+    pub(super) fn report(&mut self, event: Event) {
+        self.running.report(event);
+        self.has_news = true;
     }
 
-    /// The fence, with what it must know of the replica.
-    pub(super) fn fence(&mut self) -> (&mut Fence, Standing<'_>) {
-        (&mut self.fence, self.replica.standing())
+    /// The fence, for a report to it.
+    pub(super) fn fence(&mut self) -> &mut lifecycle::Fence {
+        self.has_news = true;
+        &mut self.running.fence
     }
 
     /// The incarnation of its cluster, once that has formed.

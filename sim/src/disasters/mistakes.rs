@@ -6,11 +6,11 @@ use crate::disasters::machine::{address, index_of};
 use crate::disasters::site::Firewall;
 use crate::disasters::{DRILL, GRACE, INITIAL, Run, SETTLE};
 use crate::sometimes::Point;
-use raft_kv_consensus::{Change, Goal, Member};
+use raft_kv_consensus::{Change, Goal, Hold, Member};
 use raft_kv_protocol::announcement::Intent;
 use raft_kv_protocol::api::Alarm;
 use raft_kv_protocol::error::AlarmKind;
-use raft_kv_replica::Input;
+use raft_kv_protocol::recovery::Order;
 use std::time::Duration;
 
 impl Run<'_> {
@@ -57,7 +57,7 @@ impl Run<'_> {
         self.site.start(lagging)?;
         let is_confirmed = is_noticed && self.random.chance(300_000);
         if is_confirmed {
-            self.site.step(copied, Input::Confirm);
+            self.site.order(copied, Order::Vote)?;
         }
         if is_noticed && !is_confirmed {
             self.site.run_for(SETTLE)?;
@@ -101,9 +101,16 @@ impl Run<'_> {
         let raft = self.site.replica_of(witness).raft();
         let alarm = Alarm { kind: AlarmKind::LostWrites, node: raft.id() };
         let is_raised = self.site.replica_of(leader).store().alarms().any(|it| it == alarm);
-        ensure(raft.inspect().holds_lost_writes() && is_raised, Property::NoLoss, || {
-            format!("only {} has some acknowledged writes, and nobody says so", address(witness))
-        })?;
+        ensure(
+            raft.inspect().hold() == Some(Hold::LostWrites) && is_raised,
+            Property::NoLoss,
+            || {
+                format!(
+                    "only {} has some acknowledged writes, and nobody says so",
+                    address(witness)
+                )
+            },
+        )?;
         self.site.sometimes.hit(Point::WitnessStopped);
         Ok(())
     }
@@ -111,8 +118,8 @@ impl Run<'_> {
     /// Restores a backup beside the running cluster, which then tries to add that machine.
     pub(super) fn add_drill_as_member(&mut self) -> Check {
         let backup = self.random.pick(&self.backups);
-        let plan = self.plan(backup, &[DRILL], Intent::Copy);
-        self.restore(DRILL, &plan)?;
+        let plan = self.site.plan(backup, &[DRILL], Intent::Copy);
+        self.site.restore(DRILL, &plan)?;
         let leader = self.site.wait_for_leader()?;
         let node = self.site.configuration_of(leader).highest_id.next();
         let member = Member::new(node, address(DRILL));
@@ -147,7 +154,7 @@ impl Run<'_> {
             // It can reach the leader of its source.
             (vec![victim], Intent::Replacement, false),
         ]);
-        let plan = self.plan(backup, &machines, intent);
+        let plan = self.site.plan(backup, &machines, intent);
         if !may_be_cut {
             // An earlier disaster may have left a firewall in place (seed 145102813).
             self.site.firewall = Firewall::None;
@@ -155,7 +162,7 @@ impl Run<'_> {
             self.site.firewall = Firewall::Closed;
         }
         for index in machines.iter().filter(|index| [victim, DRILL].contains(index)) {
-            self.restore(*index, &plan)?;
+            self.site.restore(*index, &plan)?;
         }
         self.site.run_for(SETTLE)?;
         self.site.firewall = Firewall::None;

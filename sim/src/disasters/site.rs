@@ -4,17 +4,17 @@
 //! ID get a link, which delivers messages in the next tick. Others report a mismatch to their
 //! fence.
 
-use crate::checker::{Check, CheckFailure, Property, ensure};
-use crate::disasters::INITIAL;
+use crate::checker::{Check, CheckFailure, Property, Violation, ensure};
 use crate::disasters::machine::{Directory, Machine, Process, Purpose, address, index_of};
 use crate::random::Random;
 use crate::sometimes::Sometimes;
-use raft_kv_consensus::{Change, Configuration, Event, RoleName};
+use raft_kv_consensus::{Change, Configuration, Event, Member, RoleName};
 use raft_kv_protocol::api::{CLUSTER_VERSION_MAX, Caller, Condition, Write};
 use raft_kv_protocol::bytes::Bytes;
-use raft_kv_protocol::id::{ClusterId, Incarnation, Revision, Ticket};
+use raft_kv_protocol::id::{self, ClusterId, Incarnation, NodeId, Revision, Ticket};
 use raft_kv_protocol::request::{Reply, Request};
 use raft_kv_protocol::time::Instant;
+use raft_kv_replica::lifecycle::{self, Flags};
 use raft_kv_replica::{Envelope, Input, Replica};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,6 +24,9 @@ const TICK: Duration = Duration::from_millis(20);
 
 /// The client writes to each leader once in so many ticks.
 const WRITE_TICKS: u64 = 16;
+
+/// A dial that has failed is repeated once in so many ticks.
+const REDIAL_TICKS: u64 = 5;
 
 /// How many ticks an election may take without faults.
 const ELECTION_TICKS_MAX: u32 = 500;
@@ -38,13 +41,16 @@ pub(super) enum Firewall {
 }
 
 /// A cluster that has acknowledged a write.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Writer {
     pub(super) purpose: Purpose,
     /// The addresses of its voters.
     pub(super) addresses: Vec<String>,
+    /// The machines that have acknowledged writes as its leader.
+    pub(super) leaders: BTreeSet<usize>,
 }
 
+#[derive(Clone)]
 pub(super) struct Site<'a> {
     pub(super) machines: Vec<Machine>,
     pub(super) now: Instant,
@@ -66,9 +72,17 @@ pub(super) struct Site<'a> {
     pub(super) wiped: BTreeSet<usize>,
     /// Whether a majority has been made to forget committed writes.
     pub(super) has_lost_writes: bool,
-    pub(super) sometimes: &'a mut Sometimes,
+    /// How many clusters have been restored, or made of survivors.
+    pub(super) restores: u32,
+    /// The replacements that have not been stated again since these machines were refused.
+    pub(super) refused: BTreeMap<ClusterId, BTreeSet<usize>>,
+    /// Each cluster for which the operator has taken back a fence, with the one that had set it.
+    pub(super) resumed: BTreeSet<(Incarnation, Incarnation)>,
+    /// The machines whose empty node the operator has let vote.
+    pub(super) late_voters: BTreeSet<usize>,
+    pub(super) sometimes: Sometimes,
     pub(super) random: Random,
-    trace: &'a mut dyn FnMut(fmt::Arguments<'_>),
+    trace: &'a dyn Fn(fmt::Arguments<'_>),
     /// Each link in both directions.
     links: BTreeSet<(usize, usize)>,
     /// The messages of the last tick, each with the machine that has sent it.
@@ -77,11 +91,12 @@ pub(super) struct Site<'a> {
 }
 
 impl<'a> Site<'a> {
+    /// A site in which the first cluster will have the `initial` addresses.
     pub(super) fn new(
         machines: usize,
+        initial: &[String],
         random: Random,
-        sometimes: &'a mut Sometimes,
-        trace: &'a mut dyn FnMut(fmt::Arguments<'_>),
+        trace: &'a dyn Fn(fmt::Arguments<'_>),
     ) -> Self {
         Self {
             machines: (0..machines).map(|_| Machine::default()).collect(),
@@ -93,10 +108,14 @@ impl<'a> Site<'a> {
             writers: BTreeMap::new(),
             acknowledged: Vec::new(),
             last_revision: Revision(0),
-            may_create: BTreeSet::from([ClusterId::of(&Vec::from_iter(INITIAL.map(address)))]),
+            may_create: BTreeSet::from([ClusterId::of(initial)]),
             wiped: BTreeSet::new(),
             has_lost_writes: false,
-            sometimes,
+            restores: 0,
+            refused: BTreeMap::new(),
+            resumed: BTreeSet::new(),
+            late_voters: BTreeSet::new(),
+            sometimes: Sometimes::default(),
             random,
             trace,
             links: BTreeSet::new(),
@@ -105,11 +124,19 @@ impl<'a> Site<'a> {
         }
     }
 
+    pub(super) fn violation(
+        &self,
+        seed: u64,
+        CheckFailure { property, facts }: CheckFailure,
+    ) -> Violation {
+        Violation { property, at: self.now, event: self.ticks, seed, facts }
+    }
+
     pub(super) fn new_incarnation(&mut self) -> Incarnation {
         Incarnation(self.random.between(1, 1 << 60))
     }
 
-    pub(super) fn record(&mut self, index: usize, event: fmt::Arguments<'_>) {
+    pub(super) fn record(&self, index: usize, event: fmt::Arguments<'_>) {
         (self.trace)(format_args!("{}  {} {event}", self.now, address(index)));
     }
 
@@ -142,6 +169,33 @@ impl<'a> Site<'a> {
         self.machines[index].directory.as_ref().expect("the machine has a directory")
     }
 
+    pub(super) fn directory_mut(&mut self, index: usize) -> &mut Directory {
+        self.machines[index].directory.as_mut().expect("the machine has a directory")
+    }
+
+    pub(super) fn flags_of(&self, index: usize) -> &Flags {
+        self.machines[index].flags.as_ref().expect("a node is installed")
+    }
+
+    /// Whether the cluster `later` is meant to replace `earlier`, or a replacement of that.
+    pub(super) fn replaces(&self, later: Incarnation, earlier: Incarnation) -> bool {
+        let source = |cluster: &Incarnation| self.clusters.get(cluster)?.replaces;
+        std::iter::successors(source(&later), source).any(|source| source == earlier)
+    }
+
+    /// Whether the node on a machine has seen a later start of `node` than that of `process`.
+    pub(super) fn knows_later_start(
+        &self,
+        index: usize,
+        node: NodeId,
+        process: id::Process,
+    ) -> bool {
+        self.directory_of(index)
+            .peers
+            .get(&node)
+            .is_some_and(|last| process.is_stale_copy_of(*last))
+    }
+
     pub(super) fn replica_of(&self, index: usize) -> &Replica {
         &self.machines[index].process.as_ref().expect("the node runs").replica
     }
@@ -160,9 +214,11 @@ impl<'a> Site<'a> {
         directory.is_some_and(|own| own.purpose.number == self.production)
     }
 
-    /// Whether a node of the production cluster runs on the machine.
+    /// Whether a node of the production cluster runs on the machine, and no hold has stopped it.
     pub(super) fn runs_production(&self, index: usize) -> bool {
-        self.machines[index].is_running() && self.belongs_to_production(index)
+        self.machines[index].is_running()
+            && self.belongs_to_production(index)
+            && !self.replica_of(index).raft().inspect().is_stopped()
     }
 
     /// Runs until the production cluster acknowledges a write, and returns its leader's machine.
@@ -185,7 +241,7 @@ impl<'a> Site<'a> {
     }
 
     /// Returns the machines that have acknowledged a write.
-    fn tick(&mut self) -> Result<Vec<usize>, CheckFailure> {
+    pub(super) fn tick(&mut self) -> Result<Vec<usize>, CheckFailure> {
         self.now = self.now + TICK;
         self.ticks += 1;
         let links = std::mem::take(&mut self.links).into_iter();
@@ -208,7 +264,8 @@ impl<'a> Site<'a> {
             if self.machines[index].is_running() {
                 self.dial_members(index);
                 acknowledging.extend(self.run_replica(index)?.then_some(index));
-                self.run_fence(index)?;
+                self.run_fence(index);
+                self.reconsider(index)?;
             }
         }
         Ok(acknowledging)
@@ -234,12 +291,17 @@ impl<'a> Site<'a> {
             }
             let cluster = self.directory_of(from).markers.cluster;
             if cluster != self.directory_of(to).markers.cluster {
-                self.process_of(from).fence.on_mismatch(&address(to));
-                self.process_of(to).fence.on_mismatch(&address(from));
-                self.process_of(to).dialed_by = Some(cluster);
+                // A node waits between two dials that have failed.
+                if self.ticks.is_multiple_of(REDIAL_TICKS) {
+                    self.process_of(from).fence().on_mismatch(&address(to));
+                    self.process_of(to).fence().on_mismatch(&address(from));
+                    self.process_of(to).fence().on_dialed(cluster);
+                }
             } else if self.replica_of(to).raft().id() == node
                 && !self.has_link_to_namesake(from, to)
                 && !self.has_link_to_namesake(to, from)
+                && self.accepts(to, from)
+                && self.accepts(from, to)
             {
                 self.link(from, to);
                 self.link(to, from);
@@ -247,10 +309,22 @@ impl<'a> Site<'a> {
         }
     }
 
+    /// Whether the node on machine `own` accepts the hello of `other`. That learns why if not.
+    fn accepts(&mut self, own: usize, other: usize) -> bool {
+        let (node, process) = (self.flags_of(other).node, self.process_of(other).id);
+        let is_stale = self.knows_later_start(own, node, process);
+        if is_stale {
+            let peer = self.flags_of(own).node;
+            self.process_of(other).report(lifecycle::Event::OlderCopy(peer));
+        }
+        !is_stale
+    }
+
     fn link(&mut self, own: usize, other: usize) {
-        let peer = self.replica_of(other).raft().id();
+        let (peer, process) = (self.flags_of(other).node, self.process_of(other).id);
         self.links.insert((own, other));
-        self.process_of(own).fence.on_linked(&address(other));
+        self.directory_mut(own).peers.insert(peer, process);
+        self.process_of(own).fence().on_linked(peer, &address(other));
         self.step(own, Input::SupportedVersion(peer, CLUSTER_VERSION_MAX));
         self.step(own, Input::PeerLinked(peer));
     }
@@ -296,8 +370,12 @@ impl<'a> Site<'a> {
             let configuration = self.configuration_of(index);
             let voters = configuration.all_voters();
             let addresses = voters.map(|id| configuration.members[&id].address.clone()).collect();
-            let writer = Writer { purpose: self.directory_of(index).purpose, addresses };
-            self.writers.insert(configuration.cluster_incarnation, writer);
+            let (cluster, purpose) =
+                (configuration.cluster_incarnation, self.directory_of(index).purpose);
+            let mut leaders =
+                self.writers.remove(&cluster).map_or_else(BTreeSet::new, |it| it.leaders);
+            leaders.insert(index);
+            self.writers.insert(cluster, Writer { purpose, addresses, leaders });
         }
         Ok(has_acknowledged)
     }
@@ -309,9 +387,25 @@ impl<'a> Site<'a> {
             return Ok(());
         }
         let directory = self.machines[index].directory.as_mut().expect("the node runs");
-        let is_created = !self.clusters.contains_key(&cluster) && directory.purpose.number == 0;
-        directory.purpose = *self.clusters.entry(cluster).or_insert(directory.purpose);
-        let is_allowed = !is_created || self.may_create.remove(&directory.markers.cluster);
+        if let Some(purpose) = self.clusters.get(&cluster) {
+            directory.purpose = *purpose;
+            return Ok(());
+        }
+        self.clusters.insert(cluster, directory.purpose);
+        let id = directory.markers.cluster;
+        // Members that were not refused may form the cluster, and the others then follow.
+        let refused = self.refused.remove(&id).unwrap_or_default();
+        let is_created = directory.purpose.number == 0;
+        let is_unrefused = |member: &Member| !refused.contains(&index_of(&member.address));
+        let configuration = self.configuration_of(index);
+        let may_form = configuration.has_quorum(|id| is_unrefused(&configuration.members[&id]));
+        ensure(may_form, Property::StatedIntent, || {
+            format!(
+                "{} begins a replacement that was refused, and not stated again",
+                address(index)
+            )
+        })?;
+        let is_allowed = !is_created || self.may_create.remove(&id);
         ensure(is_allowed, Property::StatedIntent, || {
             format!(
                 "{} has created an empty cluster, but an initial member has data",

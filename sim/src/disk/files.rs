@@ -76,14 +76,14 @@ impl SnapshotFile {
 }
 
 /// The contents of the identity file, apart from the owner.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Identity {
     /// The number of times that this incarnation has started.
     pub(super) starts: u64,
     /// Whether this incarnation was created with the list of initial members.
     pub(super) is_initial_member: bool,
-    /// Whether the directory may lack something that its node has promised.
-    pub(super) is_unconfirmed: bool,
+    /// The marker `hold`.
+    pub(super) record: raft_kv_replica::lifecycle::Record,
     pub(super) is_corrupt: bool,
 }
 

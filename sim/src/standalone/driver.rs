@@ -62,7 +62,7 @@ impl<'a> Driver<'a> {
             bootstrap_delay: None,
             expects_no_peer: false,
             is_restored: false,
-            is_unconfirmed: false,
+            holds: Default::default(),
             id: NODE,
             incarnation,
             initial_members: vec![Member { id: NODE, address: "node:1".to_owned(), incarnation }],

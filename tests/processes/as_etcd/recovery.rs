@@ -187,8 +187,8 @@ fn forced_cluster_stops_the_old_members_and_is_forced_only_once() {
     // One old member returns with its data, and one was wiped.
     fs::remove_dir_all(members.cluster.data_dir(1)).unwrap();
     members.start(3, &[1, 2, 3], "new");
-    let (code, _, errors) = members.cluster.wait_for_exit(3);
-    assert!(code == 9 && errors.concat().contains("was replaced by"), "{errors:?}");
+    crate::recover::await_hold(&members.cluster, 3, "replaced");
+    members.cluster.kill(3);
     members.start(1, &[1, 2, 3], "new");
     members.cluster.diagnostics(1).wait_for("the wait", |it| it.contains("waiting until"));
     members.cluster.kill(1);

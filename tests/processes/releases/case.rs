@@ -122,12 +122,11 @@ impl Case {
     }
 
     /// Lets these directories vote without the other members. From 0.5 on a directory records its
-    /// place, so an unpacked one is unconfirmed.
-    #[track_caller]
+    /// place, so an unpacked one is unconfirmed. This is the marker that `raft-kv confirm` has
+    /// left.
     pub(super) fn confirm(&self, dirs: &[&str]) {
         for dir in dirs {
-            let output = self.run(&format!("confirm --data-dir {dir}"));
-            assert_eq!(output.code, 0, "{output:?}");
+            fs::write(self.path(dir).join("confirm"), "").unwrap();
         }
     }
 

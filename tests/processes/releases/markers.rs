@@ -5,6 +5,7 @@ use super::case::{Case, assert_includes, assert_refused};
 use crate::backup::{parse, text};
 use crate::files::files;
 use crate::harness::{CommandOutput, wait_until};
+use crate::recover::await_hold;
 use serde_json::json;
 use std::fs;
 
@@ -13,19 +14,21 @@ fn assert_value(case: &Case, id: u64, command: &str, value: &str) {
     assert_eq!(case.ask(id, command)[0]["value"], value);
 }
 
-#[track_caller]
-fn assert_start_is_refused(case: &Case, id: u64, code: i32, reason: &str) {
-    assert_refused(&CommandOutput::run(&mut case.cluster.command(id)), code, reason);
+/// Starts node `id` twice, and checks that it is held each time. The first start moves the marker.
+fn assert_stays_held(case: &mut Case, id: u64, reason: &str) {
+    for _ in 0..2 {
+        if case.cluster.running().contains(&id) {
+            case.cluster.kill(id);
+        }
+        case.cluster.start_node(id);
+        await_hold(&case.cluster, id, reason);
+    }
 }
 
-/// Takes the fence of node `id` back, and waits until it serves `value` from its own log.
-fn assert_runs_once_unfenced(case: &mut Case, id: u64, value: &str) {
-    let dir = case.cluster.data_dir(id);
-    let unfence = CommandOutput::run(case.command("unfence --data-dir").arg(dir));
-    assert_eq!(unfence.code, 0, "{unfence:?}");
-    case.cluster.start_node(id);
-    case.wait_until_applied(id);
-    assert_value(case, id, "get key --local", value);
+/// Goes on with only the held node `id`, and checks that it serves `value` from its own log.
+fn assert_goes_on_alone(case: &Case, id: u64, value: &str) {
+    case.ask(id, "recover survivors --yes");
+    assert_value(case, id, "get key", value);
 }
 
 #[test]
@@ -62,34 +65,32 @@ fn undo_history_that_was_given_up_stays_gone() {
 }
 
 #[test]
-fn restored_members_stop_a_member_of_their_source() {
+fn restored_members_hold_a_member_of_their_source() {
     for mut case in Case::of_clusters("replaced", 3) {
         case.confirm(&["node-1", "node-2"]);
         case.cluster.start_node(1);
         case.cluster.start_node(2);
         assert_value(&case, 1, "get key", "backed up");
         case.cluster.start_node(3);
-        let (code, _, diagnostics) = case.cluster.wait_for_exit(3);
-        assert!(code == 9 && case.path("node-3/member/replaced").exists(), "{diagnostics:?}");
+        await_hold(&case.cluster, 3, "replaced");
     }
 }
 
 #[test]
-fn replaced_node_stays_stopped_until_it_is_unfenced() {
+fn replaced_node_stays_held_with_its_data() {
     for mut case in Case::of_clusters("replaced", 3) {
         case.cluster.set_data_dir(3, case.path("stopped"));
-        let marker = fs::read_to_string(case.path("stopped/member/replaced")).unwrap();
-        assert_start_is_refused(&case, 3, 9, marker.trim());
-        assert_runs_once_unfenced(&mut case, 3, "only in the old cluster");
+        assert_stays_held(&mut case, 3, "replaced");
+        assert_goes_on_alone(&case, 3, "only in the old cluster");
     }
 }
 
 /// Release 0.4 did not write this marker.
 #[test]
-fn unfenced_node_is_not_stopped_by_the_same_replacement() {
+fn unfenced_node_is_not_held_by_the_same_replacement() {
     for (release, _) in &RELEASES[1..] {
         let mut case = Case::of_cluster(release, "replaced", 3);
-        case.confirm(&["node-1", "node-2"]);
+        case.confirm(&["node-1", "node-2", "unfenced"]);
         case.cluster.set_data_dir(3, case.path("unfenced"));
         case.cluster.start_node(1);
         case.cluster.start_node(2);
@@ -99,7 +100,6 @@ fn unfenced_node_is_not_stopped_by_the_same_replacement() {
         case.cluster.diagnostics(3).wait_for("the report of the replacement", is_report);
         case.wait_until_applied(3);
         assert_value(&case, 3, "get key --local", "only in the old cluster");
-        assert!(!case.path("unfenced/member/replaced").exists());
     }
 }
 
@@ -154,16 +154,17 @@ fn recollection_shows_a_fork_that_the_logs_do_not() {
         case.cluster.start_node(2);
         assert_value(&case, 1, "get key", "written with node 2");
         case.cluster.start_node(3);
-        wait_until("node 3 has stopped", || case.path("node-3/member/lost-writes").exists());
+        await_hold(&case.cluster, 3, "lost_writes");
         wait_until("the alarm", || case.status(1)["alarms"] == case.recorded("alarms"));
     }
 }
 
 #[test]
-fn node_with_lost_writes_stays_stopped_and_the_majority_keeps_its_alarm() {
+fn node_with_lost_writes_stays_held_and_the_majority_keeps_its_alarm() {
     for mut case in Case::of_clusters("lost_writes", 3) {
         case.cluster.set_data_dir(3, case.path("stopped"));
-        assert_start_is_refused(&case, 3, 9, "committed writes that the majority lacks");
+        assert_stays_held(&mut case, 3, "lost_writes");
+        case.cluster.kill(3);
         parse(&case.run("export --json --data-dir stopped exported"));
         parse(&case.restore(&["exported", "--copy", "--discard-newer"], "saved"));
         case.serve("saved", &[]);
@@ -179,16 +180,16 @@ fn node_with_lost_writes_stays_stopped_and_the_majority_keeps_its_alarm() {
 
 /// No later release writes this marker.
 #[test]
-fn superseded_node_stays_stopped_until_it_is_unfenced() {
+fn superseded_node_stays_held_with_its_data() {
     let mut case = Case::of_cluster("0.4.0", "superseded", 3);
-    assert_start_is_refused(&case, 1, 9, "unfence");
-    assert_runs_once_unfenced(&mut case, 1, "only in the second cluster");
+    assert_stays_held(&mut case, 1, "replaced");
+    assert_goes_on_alone(&case, 1, "only in the second cluster");
 }
 
 #[test]
-fn diverged_node_stays_stopped() {
-    for case in Case::of_clusters("diverged", 3) {
-        assert_start_is_refused(&case, 3, 1, "differs from the majority's");
+fn diverged_node_stays_held() {
+    for mut case in Case::of_clusters("diverged", 3) {
+        assert_stays_held(&mut case, 3, "diverged");
     }
 }
 

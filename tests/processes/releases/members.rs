@@ -46,6 +46,7 @@ fn each_member_has_its_state_without_the_others() {
     for mut case in clusters() {
         for id in MEMBERS {
             case.assert_inspected(&format!("node-{id}"));
+            case.confirm(&[&format!("node-{id}")]);
             // Without a leader, nothing can repair the node, and no flag sets its quota.
             case.cluster.start_node(id);
             let recorded = case.recorded(&format!("node-{id}.status"));

@@ -71,7 +71,7 @@ impl Fork {
 
 fn fault_command(&(node, member): &Numbered) -> Option<Command> {
     Some(match member.fault? {
-        Fault::Unreachable | Fault::NoData | Fault::Foreign | Fault::Diverged => {
+        Fault::Unreachable | Fault::NoData | Fault::Foreign | Fault::Held(_) => {
             Command::Crash(node)
         }
         Fault::NotReady(_) | Fault::ApplyStalled | Fault::Unknown => return None,

@@ -30,7 +30,11 @@ fn run(store: &mut Store, script: &str) {
 
 fn desired(script: &str, prunes: bool) -> Desired {
     let pairs = script.split_whitespace().map(|word| word.split_once('=').unwrap());
-    Desired { values: pairs.map(|(key, value)| (key.into(), value.into())).collect(), prunes }
+    Desired {
+        values: pairs.map(|(key, value)| (key.into(), value.into())).collect(),
+        prunes,
+        ..Desired::default()
+    }
 }
 
 fn plan(store: &Store, desired: &Desired, limits: TxnLimits) -> Plan {
@@ -107,7 +111,11 @@ fn many_small_keys_are_one_revision_whether_they_are_created_or_changed() {
     let mut store = Store::default();
     for value in ["1", "2"] {
         let values = (0..ELEMENTS_MAX - 7).map(|n| (format!("app/{n:027}").into(), value.into()));
-        let mut plan = plan(&store, &Desired { values: values.collect(), prunes: true }, LARGE);
+        let mut plan = plan(
+            &store,
+            &Desired { values: values.collect(), prunes: true, ..Desired::default() },
+            LARGE,
+        );
         assert!(write(&mut store, &mut plan, LARGE) && plan.next_txn().is_none());
     }
 }

@@ -2,7 +2,7 @@
 
 use super::state::{ClusterState, Fault, Member, Tally};
 use super::{Finding, Level, capitalize, list_nodes, recovery, worst};
-use raft_kv_protocol::raft::NotReady;
+use raft_kv_protocol::raft::{Hold, NotReady};
 
 /// Whether the cluster can commit, and how many more voters it can lose.
 pub(super) fn quorum(state: &ClusterState) -> Finding {
@@ -57,7 +57,9 @@ fn no_quorum(state: &ClusterState, Tally { counted, voters }: Tally) -> Finding 
     }
     .to_owned();
     if has(Fault::Unreachable) || has(Fault::NoData) {
-        advice += ". If their data is gone, see raft-cli manual lost-quorum";
+        advice += ". If their data is gone, run raft-cli recover; see raft-cli manual lost-quorum";
+    } else if state.statuses().any(|status| status.hold().is_some()) {
+        advice = "run raft-cli recover; see raft-cli manual recover".to_owned();
     }
     if let Some(salvage) = recovery::salvage_advice(state) {
         advice += &format!(". {}", capitalize(&salvage));
@@ -171,6 +173,10 @@ fn fault(state: &ClusterState, fault: Fault) -> Option<Finding> {
             "in another cluster, which was bootstrapped with the same addresses",
             "see the log there",
         ),
+        Fault::Held(Hold::OldCopy | Hold::Refused | Hold::Replaced) => {
+            let advice = "run raft-cli recover, which says why; see raft-cli manual recover";
+            finding(Level::Fail, "held", advice)
+        }
         Fault::NotReady(reason) => {
             let reason = reason.to_string();
             let (found, advice) = reason.split_once("; ").unwrap_or((&reason, "see the log"));
@@ -187,6 +193,6 @@ fn fault(state: &ClusterState, fault: Fault) -> Option<Finding> {
             let predicate = format!("not reporting{}", reason.unwrap_or_default());
             finding(Level::Unknown, &predicate, "stop no other node until that is resolved")
         }
-        Fault::DiskFull | Fault::DiskHung | Fault::Diverged => return None,
+        Fault::DiskFull | Fault::DiskHung | Fault::Held(_) => return None,
     })
 }

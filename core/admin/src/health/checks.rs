@@ -6,6 +6,7 @@ use raft_kv_protocol::api::{BackupRecord, Backups};
 use raft_kv_protocol::error::Limit;
 use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_protocol::order::Order as _;
+use raft_kv_protocol::raft::Hold;
 use raft_kv_protocol::request::{FullDisk, StateCheckResult, Status, Wait};
 use raft_kv_protocol::telemetry::bundle::Diagnostics;
 use raft_kv_protocol::telemetry::mass_delete::MassDelete;
@@ -170,8 +171,8 @@ fn incidents(state: &ClusterState) -> Finding {
         restored = restored.max(recent.restored_at.map(|at| *now - at));
     }
     problems.extend(restored.map(|age| {
-        let found = format!("the cluster was restored from a backup {} ago", span(age));
-        Level::Advice.because("", found, "repeat any writes that came after that backup")
+        let found = format!("the cluster was restored from a backup or survivor {} ago", span(age));
+        Level::Advice.because("", found, "repeat any writes that its source did not have")
     }));
     // A crash loop must not hide the others.
     problems.order_by(|finding| Reverse(finding.level));
@@ -479,7 +480,9 @@ fn divergence(state: &ClusterState) -> Finding {
         .filter(|check| !check.suspects.is_empty())
         .min_by_key(|check| check.result == StateCheckResult::NoMajority);
     let suspects = check.and_then(|check| list_nodes(check.suspects.iter().copied()));
-    if let Some(nodes) = suspects.or_else(|| list_nodes(state.with_fault(Fault::Diverged))) {
+    if let Some(nodes) =
+        suspects.or_else(|| list_nodes(state.with_fault(Fault::Held(Hold::Diverged))))
+    {
         return if check.is_some_and(|check| check.result == StateCheckResult::NoMajority) {
             Level::Critical.because(
                 "Alarm: the nodes' data differs",
@@ -491,7 +494,7 @@ fn divergence(state: &ClusterState) -> Finding {
             Level::Fail.because(
                 &format!("Degraded: diverged state on {nodes}"),
                 format!("the state on {nodes} differs from the majority's"),
-                "see the log there, keep a copy of its data directory, and empty the node",
+                "see the log there, and run raft-cli recover to empty the node",
             )
         };
     }

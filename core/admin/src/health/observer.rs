@@ -5,7 +5,7 @@
 
 use super::state::{ClusterState, Fault, Member};
 use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_protocol::raft::{DiskHealth, NotReady, RoleName};
+use raft_kv_protocol::raft::{DiskHealth, Hold, NotReady, RoleName};
 use raft_kv_protocol::request::{FollowerStatus, Status};
 use raft_kv_protocol::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_protocol::time::Instant;
@@ -375,8 +375,7 @@ fn own_fault(status: &Status, reference: &Status) -> Option<Fault> {
     match status.disk {
         DiskHealth::Full => Some(Fault::DiskFull),
         DiskHealth::Hung => Some(Fault::DiskHung),
-        _ if status.not_ready.contains(&NotReady::Diverged) => Some(Fault::Diverged),
-        _ if status.not_ready.contains(&NotReady::LostWrites) => Some(Fault::Diverged),
+        _ if status.hold() > Some(Hold::Unconfirmed) => status.hold().map(Fault::Held),
         _ if is_new_cluster => None,
         _ if differs && cluster(status) != Incarnation::UNKNOWN => Some(Fault::Foreign),
         _ => (is_wiped || differs).then_some(Fault::NoData),

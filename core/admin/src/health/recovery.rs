@@ -37,9 +37,8 @@ pub(super) fn two_clusters(state: &ClusterState) -> Option<Finding> {
     if rival.relation != Relation::RivalReplacement {
         return Some(competing(level, found));
     }
-    let advice = "neither stops by itself, so choose one: compare their last writes with raft-cli \
-                  history, keep the cluster whose writes you need, stop the nodes of the other, \
-                  and save its writes with raft-kv export; see raft-cli manual two-clusters";
+    let advice = "neither stops by itself, so choose one; raft-cli recover compares them, and \
+                  moves the nodes of the other; see raft-cli manual two-clusters";
     Some(level.because("Two clusters", found, advice))
 }
 
@@ -50,8 +49,8 @@ pub(super) fn lost_writes(state: &ClusterState) -> Option<Finding> {
     Some(Level::Critical.because(
         "Alarm: writes were lost",
         format!("the majority lacks acknowledged writes that are still on {nodes}"),
-        "keep that data directory, because it may have the only copy, and get the writes back as \
-         raft-cli manual lost-writes describes",
+        "keep that data directory, because it may have the only copy, and run raft-cli recover to \
+         get the writes back; see raft-cli manual lost-writes",
     ))
 }
 
@@ -62,14 +61,14 @@ pub(super) fn confirmation_advice(state: &ClusterState) -> Option<String> {
     Some(format!(
         "the data on {nodes} may be an old copy, so an election needs all voters, and the \
          learners of a sole voter; start them, or, if one is gone for good or all are up already, \
-         see raft-cli manual a-node-is-unconfirmed"
+         run raft-cli recover; see raft-cli manual a-node-is-unconfirmed"
     ))
 }
 
 /// The finding that there are two clusters, with the evidence in `found`.
 pub(super) fn competing(level: Level, found: String) -> Finding {
-    let advice = "check the addresses, or stop the nodes of the cluster that you do not want, and \
-                  keep their data directories; see raft-cli manual two-clusters";
+    let advice = "check the addresses, or run raft-cli recover to choose one; see \
+                  raft-cli manual two-clusters";
     level.because("Two clusters", found, advice)
 }
 

@@ -2,7 +2,7 @@
 
 use raft_kv_protocol::announcement::ForeignNode;
 use raft_kv_protocol::id::NodeId;
-use raft_kv_protocol::raft::NotReady;
+use raft_kv_protocol::raft::{Hold, NotReady};
 use raft_kv_protocol::request::Status;
 use raft_kv_protocol::telemetry::bundle::{ClockOffset, Diagnostics};
 use std::time::Duration;
@@ -81,8 +81,8 @@ pub enum Fault {
     DiskFull,
     /// Its disk does not complete writes.
     DiskHung,
-    /// It has stopped, because its state differs from the majority's.
-    Diverged,
+    /// It is held. One that is only unconfirmed is not ready instead, because it may yet vote.
+    Held(Hold),
     /// It takes part in Raft, but is not ready.
     NotReady(NotReady),
     /// It does not apply its committed entries, and so cannot serve reads.

@@ -319,7 +319,7 @@ fn rival_replacement_goes_before_other_clusters_and_asks_for_a_choice() {
     let (Health { title, detail, .. }, _) = judge(&nodes);
     assert_eq!(title, "Two clusters");
     assert!(detail.contains("node 5") && !detail.contains("node 4"), "{detail}");
-    assert!(detail.contains("choose one") && detail.contains("raft-kv export"), "{detail}");
+    assert!(detail.contains("choose one") && detail.contains("raft-cli recover"), "{detail}");
 }
 
 #[test]

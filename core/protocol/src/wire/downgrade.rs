@@ -12,6 +12,16 @@ impl Frame {
     /// Removes from a node's frame what the protocol `version` of its connection cannot express.
     /// The other side would fail to decode the whole frame.
     pub fn downgrade(&mut self, version: u8) {
+        if version >= 10 {
+            return;
+        }
+        for reason in self.status_mut().into_iter().flat_map(|status| &mut status.not_ready) {
+            match reason {
+                NotReady::OldCopy => *reason = NotReady::Unconfirmed,
+                NotReady::Refused | NotReady::Replaced => *reason = NotReady::LostWrites,
+                _ => {}
+            }
+        }
         if version >= 9 {
             return;
         }

@@ -178,13 +178,8 @@ impl Peer {
             PeerFrame::Packet(packet) => self.on_first_packet(local, now, connection, packet),
             PeerFrame::Common(frame) => match *frame {
                 Frame::Goodbye(error) => {
-                    let is_member = self.address.is_some();
-                    // A joining node cannot tell members from others, and has nothing to lose. If
-                    // it ignored the verdict, its leader would refuse it for ever (seed 138084554).
-                    if (is_member || local.is_joining)
-                        && error == (Error::OlderCopy { node: local.identity.node })
-                    {
-                        local.outputs.push(Output::StaleDirectory);
+                    if error == (Error::OlderCopy { node: local.identity.node }) {
+                        local.outputs.push(Output::StaleDirectory(self.id));
                     }
                     return self.end(local, now, connection, Failure::Rejected(error), None);
                 }

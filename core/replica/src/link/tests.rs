@@ -141,27 +141,14 @@ fn non_member(id: u64) -> PeerId {
 }
 
 #[test]
-fn only_a_member_can_declare_a_directory_stale() {
-    for (peer, is_heeded) in [(process(2, 1), true), (non_member(9), false)] {
-        let mut links = links(1);
+fn verdict_that_the_directory_is_stale_names_its_sender() {
+    for peer in [process(2, 1), non_member(9)] {
+        let (mut links, sender) = (links(1), peer.node);
         let connection = link_to(&mut links, at(0), peer).unwrap();
-        links.receive(
-            at(0),
-            connection,
-            Frame::Goodbye(Error::OlderCopy { node: NodeId(1) }).into(),
-        );
-        assert_eq!(links.take_outputs().any(|it| it == Output::StaleDirectory), is_heeded);
+        let verdict = Frame::Goodbye(Error::OlderCopy { node: NodeId(1) });
+        links.receive(at(0), connection, verdict.into());
+        assert!(links.take_outputs().any(|output| output == Output::StaleDirectory(sender)));
     }
-}
-
-/// Seed 138084554: the node ignored its leader, which then refused every link with it.
-#[test]
-fn node_that_knows_no_members_learns_from_any_peer_that_its_directory_is_stale() {
-    let mut links = links(1);
-    links.set_members(&Configuration::default());
-    let connection = link_to(&mut links, at(0), non_member(9)).unwrap();
-    links.receive(at(0), connection, Frame::Goodbye(Error::OlderCopy { node: NodeId(1) }).into());
-    assert!(links.take_outputs().any(|output| output == Output::StaleDirectory));
 }
 
 #[test]

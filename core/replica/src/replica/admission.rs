@@ -34,12 +34,12 @@ pub(super) fn check(
     let redirect = || Err(Error::NotLeader { hint: state.raft.leader() });
     match request {
         Request::Status | Request::LogExcerpt { .. } => Ok(()),
-        _ if state.raft.inspect().is_diverged() && is_of_client => Err(Error::Diverged),
+        _ if state.raft.inspect().is_stopped() && is_of_client => Err(Error::Held),
         // Any other caller needs the users, which are part of the snapshot.
         Request::Transfer { .. } if *caller == Caller::Node => Ok(()),
         _ if state.raft.inspect().is_loading() => Err(Error::Incomplete),
         Request::Read { consistency: Consistency::Local, .. } if !state.has_complete_state() => {
-            Err(Error::Incomplete)
+            Err(tracker.unavailable_error(state))
         }
         // How a certificate is encoded depends on the cluster version, which is not known yet.
         Request::Write { .. }

@@ -6,7 +6,7 @@
 //! better off, and its local reads still work.
 
 use crate::replica::state::State;
-use raft_kv_consensus::{Body, DiskHealth, Message, VoteRejection};
+use raft_kv_consensus::{Body, DiskHealth, Hold, Message, VoteRejection};
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Index;
@@ -71,6 +71,10 @@ impl AvailabilityTracker {
     }
 
     pub(super) fn is_starting(&self, state: &State) -> bool {
+        if self.current == Availability::Unavailable && state.raft.inspect().hold().is_some() {
+            // It waits for an operator, who has to learn whether the credentials are right.
+            return !state.knows_users();
+        }
         let may_catch_up = self.current != Availability::Isolated;
         !self.has_caught_up && (may_catch_up || !state.has_complete_state())
     }
@@ -92,8 +96,8 @@ impl AvailabilityTracker {
 
     /// The error that sends a client to another node.
     pub(super) fn unavailable_error(&self, state: &State) -> Error {
-        if state.raft.inspect().is_diverged() {
-            Error::Diverged
+        if state.raft.inspect().hold().is_some() {
+            Error::Held
         } else if state.has_complete_state() && self.current == Availability::Unavailable {
             Error::Unavailable
         } else {
@@ -126,7 +130,7 @@ impl AvailabilityTracker {
         }
         self.peer_has_leader_at.take_if(|(_, last)| now - *last > grace);
         let Self { complete_at, is_behind, peer_has_leader_at, asked_at, .. } = *self;
-        let is_out = state.raft.inspect().is_diverged()
+        let is_out = state.raft.inspect().hold() >= Some(Hold::OldCopy)
             || state.raft.inspect().is_removed()
             || now - complete_at > grace;
         let is_leaderless = self.leaderless_for(state) > grace;

@@ -1,6 +1,6 @@
 //! A node's settings: identity, timeouts and limits.
 
-use raft_kv_consensus::{self as raft, Extensions, Member};
+use raft_kv_consensus::{self as raft, Extensions, Hold, Holds, Member};
 use raft_kv_protocol::config::{Limits, Timing};
 use raft_kv_protocol::id::{Incarnation, NodeId};
 use std::time::Duration;
@@ -16,12 +16,12 @@ pub struct Config {
     pub initial_members: Vec<Member>,
     /// See [`raft::Config::bootstrap_delay`].
     pub bootstrap_delay: Option<Duration>,
-    /// See [`raft::Config::expects_no_peer`]. The [flags](crate::startup::Flags) decide it.
+    /// See [`raft::Config::expects_no_peer`]. The [flags](crate::lifecycle::Flags) decide it.
     pub expects_no_peer: bool,
     /// See [`raft::Config::is_restored`].
     pub is_restored: bool,
-    /// See [`raft::Config::is_unconfirmed`].
-    pub is_unconfirmed: bool,
+    /// Why the node starts held.
+    pub holds: Holds,
     /// Whether the transport never duplicates a message, as is true of TCP connections. If it can,
     /// the leader's rejection of a forwarded write proves nothing, because it may have accepted a
     /// duplicate.
@@ -47,7 +47,7 @@ impl Config {
             bootstrap_delay: None,
             expects_no_peer: false,
             is_restored: false,
-            is_unconfirmed: false,
+            holds: Holds::default(),
             no_duplicates: true,
             seed,
             extensions: Extensions::default(),
@@ -62,7 +62,7 @@ impl Config {
         config.bootstrap_delay = self.bootstrap_delay;
         config.expects_no_peer = self.expects_no_peer;
         config.is_restored = self.is_restored;
-        config.is_unconfirmed = self.is_unconfirmed;
+        config.is_unconfirmed = self.holds.contains(Hold::Unconfirmed);
         config.identical_snapshots = true;
         config.keeps_sent_snapshots = true;
         config.extensions = self.extensions;

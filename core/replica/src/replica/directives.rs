@@ -38,6 +38,9 @@ impl Replica {
         if let Some((limit, needed_bytes)) = self.quotas.refused() {
             return Some(Stop::TooSmall { limit, needed_bytes });
         }
+        if let Some(leader) = self.witness.as_ref().and_then(|witness| witness.outvoted_by()) {
+            return Some(Stop::Outvoted(leader));
+        }
         let corruption = self.storage.repairs.must_resync()?;
         let is_sole_member = self.state.raft.configuration().members.len() == 1;
         Some(if is_sole_member { Stop::LostValue(corruption) } else { Stop::Resync(corruption) })

@@ -12,7 +12,7 @@ use raft_kv_consensus::{Compacted, Event, SnapshotMeta};
 use raft_kv_log::wal::{DiskWrite, LogRetention, Snapshot};
 use raft_kv_protocol::api::WatchResponse;
 use raft_kv_protocol::error::Limit;
-use raft_kv_protocol::id::{Index, Ticket};
+use raft_kv_protocol::id::{Index, NodeId, Ticket};
 use raft_kv_protocol::request::Response;
 use raft_kv_store::Store;
 use raft_kv_store::values::CorruptFile;
@@ -116,6 +116,10 @@ pub enum Stop {
     Resync(CorruptFile),
     /// The same at a sole member. The driver must keep the data for a rescue.
     LostValue(CorruptFile),
+    /// The node is held, because its history contradicts that of this leader. It has no write that
+    /// the leader lacks, so the driver [reports](crate::lifecycle::Event::Stop) this, and the
+    /// node starts again without data.
+    Outvoted(NodeId),
 }
 
 /// A large value that the node no longer needs.

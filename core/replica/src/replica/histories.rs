@@ -3,8 +3,8 @@
 use crate::replica::message::TESTIMONY_VERSION;
 use crate::replica::witness::{Admission, Leadership, Testimony, Verdict, Witness};
 use crate::replica::{PeerBody, Replica};
-use raft_kv_consensus::{Hint, Message};
-use raft_kv_protocol::id::NodeId;
+use raft_kv_consensus::{Hint, Hold, Message};
+use raft_kv_protocol::id::{Incarnation, NodeId};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,8 @@ impl Replica {
             _ if !self.versions.is_shared(from, TESTIMONY_VERSION) => true,
             Some(Admission::Drop) => false,
             Some(Admission::Ask) => {
-                if !self.is_diverged() {
+                // No leader's history changes what the weightier holds say.
+                if self.state.raft.inspect().hold() <= Some(Hold::LostWrites) {
                     self.testify(from, true);
                 }
                 false
@@ -67,19 +68,32 @@ impl Replica {
         }
     }
 
-    pub(super) fn on_testimony(&mut self, from: NodeId, testimony: &Testimony) {
+    pub(super) fn on_testimony(
+        &mut self,
+        from: NodeId,
+        incarnation: Incarnation,
+        testimony: &Testimony,
+    ) {
         self.follow_history();
         let Some(witness) = &mut self.witness else { return };
-        let verdict = witness.on_testimony(&self.state, from, testimony);
-        // Each new leader hears from a stopped witness, in case its predecessor raised no alarm.
-        if testimony.is_question
-            || ((verdict == Verdict::Stop || self.is_diverged()) && testimony.current.is_some())
-        {
+        let Verdict { hold, is_upheld, replies, questions } =
+            witness.on_testimony(&self.state, (from, incarnation), testimony);
+        if replies {
             // The sender can read it, even if the report of its version has been forgotten.
             self.send_testimony(from, false);
         }
-        if verdict == Verdict::Stop && !self.is_diverged() {
-            self.hint(Hint::LostWrites(from));
+        for peer in questions {
+            self.testify(peer, true);
+        }
+        let holds = self.state.raft.inspect().holds();
+        match hold {
+            Some(hold) if holds.contains(hold) => {}
+            Some(Hold::LostWrites) => self.hint(Hint::LostWrites(from)),
+            Some(hold) => self.hint(Hint::Hold(hold)),
+            None if is_upheld && holds.contains(Hold::LostWrites) => {
+                self.hint(Hint::Lift(Hold::LostWrites));
+            }
+            None => {}
         }
     }
 

@@ -7,7 +7,7 @@ use crate::replica::histories::Recall;
 use crate::replica::jobs::JobResult;
 use crate::replica::message::Envelope;
 use crate::replica::storage::StorageInput;
-use raft_kv_consensus::{LogSize, Profile};
+use raft_kv_consensus::{Hold, LogSize, Profile};
 use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::api::{Caller, WatchRequest};
 use raft_kv_protocol::error::Error;
@@ -137,9 +137,10 @@ pub enum Input {
     /// The last [`Effects::recall`](crate::Effects::recall) that this incarnation has stored, or
     /// else the default. The driver reports it at startup, on all nodes or on none.
     Recalled(Box<Recall>),
-    /// An operator has confirmed this node; see
-    /// [`Hint::Confirm`](raft_kv_consensus::Hint::Confirm).
-    Confirm,
+    /// The [lifecycle](crate::lifecycle) holds the node for this reason.
+    Hold(Hold),
+    /// The lifecycle lifts this hold.
+    Lift(Hold),
     /// The entries that the driver has [skipped](raft_kv_consensus::Durable::skip_committed) at
     /// startup. They count towards the next checkpoint.
     Skipped(LogSize),

@@ -249,7 +249,7 @@ impl Replica {
         if !is_leader {
             // A deposed leader cannot know the outcome of what it has not committed.
             let state = &self.state;
-            let can_apply = !is_blocked && !self.is_diverged();
+            let can_apply = !is_blocked && !self.is_stopped();
             let will_apply =
                 |id: EntryId| can_apply && id.index > state.applied.index && state.is_committed(id);
             let writes = self.proposals.take_doubtful(will_apply);

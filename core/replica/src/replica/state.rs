@@ -57,10 +57,17 @@ impl State {
     /// See [`Replica::has_complete_state`](super::Replica::has_complete_state).
     pub(super) fn has_complete_state(&self) -> bool {
         !self.raft.inspect().is_loading()
-            && !self.raft.inspect().is_diverged()
+            && self.raft.inspect().hold().is_none()
             && self.applied.index >= self.restored_commit
             && !self.store.awaits_first_revision()
             && self.raft.inspect().is_admitted_by(self.applied.index)
+    }
+
+    /// See [`Replica::knows_users`](super::Replica::knows_users).
+    pub(super) fn knows_users(&self) -> bool {
+        !self.raft.inspect().is_loading()
+            && self.applied.index >= self.restored_commit
+            && (self.config.is_restored || self.raft.inspect().is_admitted_by(self.applied.index))
     }
 
     /// For how long the node has applied no command.

@@ -287,7 +287,7 @@ impl StateChecks {
         // A node of another cluster at a member's address has another state for a good reason.
         if from == state.config.id
             || !is_admitted(state, from, incarnation)
-            || state.raft.inspect().is_diverged()
+            || state.raft.inspect().is_stopped()
         {
             return;
         }
@@ -332,7 +332,7 @@ impl StateChecks {
         } else {
             StateCheckMessage::Hash { check, hash }
         }));
-        if !state.raft.inspect().is_diverged() {
+        if !state.raft.inspect().is_stopped() {
             let incarnation = state.config.incarnation;
             let report = Report { incarnation, check, hash, is_copy, differs: false };
             self.compare(state, state.config.id, report, actions);

@@ -1,9 +1,8 @@
 //! What a driver can read from a replica.
 
-use crate::replica::{Availability, Freshness, Replica};
-use raft_kv_consensus::{DiskHealth, NotReady, Progress, Raft, SnapshotMeta};
+use crate::replica::{Availability, Freshness, Replica, Standing};
+use raft_kv_consensus::{DiskHealth, Entry, NotReady, Progress, Raft, SnapshotMeta};
 use raft_kv_log::wal::Snapshot;
-use raft_kv_protocol::announcement::Standing;
 use raft_kv_protocol::api::Alarm;
 use raft_kv_protocol::config::Limits;
 use raft_kv_protocol::error::Limit;
@@ -45,17 +44,37 @@ impl Replica {
         }
     }
 
-    /// What the node's announcements depend on.
-    pub fn standing(&self) -> Standing<'_> {
-        let raft = &self.state.raft;
-        let last_write = (!raft.inspect().is_loading()).then(|| self.state.store.last_write());
+    /// What the node's [lifecycle](crate::lifecycle) must know of it.
+    pub fn standing(&self) -> Standing {
+        let (raft, inspection) = (&self.state.raft, self.state.raft.inspect());
+        let last_write = (!inspection.is_loading()).then(|| self.state.store.last_write());
         Standing {
-            configuration: raft.configuration(),
-            has_formed: raft.inspect().cluster_incarnation() != Incarnation::UNKNOWN,
+            configuration: raft.configuration().clone(),
+            has_formed: inspection.cluster_incarnation() != Incarnation::UNKNOWN,
             has_data: raft.log().last_index() > Index(0),
+            is_loading: inspection.is_loading()
+                || self.state.applied.index < self.state.restored_commit,
             has_leader: raft.leader().is_some(),
+            last: raft.log().last(),
             last_write: last_write.unwrap_or_default(),
+            holds: inspection.holds(),
+            hold: inspection.hold(),
+            is_vouched_for: inspection.is_vouched_for(),
+            contradicted_by: self.witness.iter().flat_map(|witness| witness.forked()).collect(),
         }
+    }
+
+    /// The entries after the applied ones. They may have been acknowledged, although this node does
+    /// not know that they are committed.
+    pub fn unapplied_entries(&self) -> Vec<Entry> {
+        let indexes = (self.state.applied.index.0 + 1..).map(Index);
+        indexes.map_while(|index| self.state.raft.log().entry(index)).cloned().collect()
+    }
+
+    /// Whether the store has the users of a complete state of the cluster, even if the node is
+    /// held.
+    pub fn knows_users(&self) -> bool {
+        self.state.knows_users()
     }
 
     /// How recent the state is from which the node answers.
@@ -257,10 +276,9 @@ impl Replica {
         self.state.cluster_version()
     }
 
-    /// Whether this node has stopped, because its state differs from that of a quorum. It then only
-    /// reports its status. The driver must not restart it on the same data.
-    pub(crate) fn is_diverged(&self) -> bool {
-        self.state.raft.inspect().is_diverged()
+    /// Whether a hold has [stopped](raft_kv_consensus::Hold::stops) this node.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.state.raft.inspect().is_stopped()
     }
 
     /// How often the capacity has forced out history that the retention promises to keep. If it did

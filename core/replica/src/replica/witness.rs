@@ -12,15 +12,22 @@
 //! 2. A follower accepts entries or a snapshot only after it has compared that leader's testimony
 //!    with its own. It then takes over the leader's list.
 //! 3. Nodes whose committed histories contradict each other ignore each other's Raft messages.
-//! 4. A node stops, with its log unchanged, if the contradicting node leads a quorum. That leader
-//!    raises an alarm.
+//! 4. A leader that hears of such a history raises an alarm, unless that has no write of a client.
+//! 5. A node is held, with its log unchanged, only by evidence that outweighs its own. No peer's
+//!    word about a quorum is enough, because an old copy has an old configuration too:
+//!    - [`Hold::LostWrites`], if a leader contradicts it, and it cannot have a quorum without the
+//!      members that do so. A quorum that agrees with it lifts this.
+//!    - [`Hold::OldCopy`], if the cluster has gone on with members that it has never heard of. For
+//!      a sole voter, any such peer that has committed more is proof, because nothing is committed
+//!      without that voter. For other nodes, the peer must lead a quorum.
+//! 6. A held node that has no write of a client which the leader lacks gives up its history.
 //!
 //! The lists hold only facts about committed entries. One that is incomplete, or that a crash has
 //! set back, can hide a contradiction, but never invents one.
 
 use crate::replica::state::State;
-use raft_kv_consensus::{Body, Message};
-use raft_kv_protocol::api::{Alarm, Write};
+use raft_kv_consensus::{Body, Hold, Message, Payload};
+use raft_kv_protocol::api::{Alarm, Command, Write};
 use raft_kv_protocol::bounded;
 use raft_kv_protocol::error::AlarmKind;
 use raft_kv_protocol::id::{EntryId, Incarnation, Index, NodeId, Term};
@@ -104,14 +111,51 @@ impl Testimony {
     fn is_missed_by(&self, leader: &Self) -> bool {
         leader.current.is_some_and(|current| current.term >= self.term && self.refutes(&current))
     }
+
+    /// The last entry of `term` that this node is known to have.
+    fn end_of(&self, term: Term) -> Option<Index> {
+        let mut later = self.leaderships.iter().chain(&self.current);
+        match later.find(|next| next.previous_term == term && next.term > term) {
+            Some(next) => Some(next.first.prev()),
+            None if self.commit.term == term => Some(self.commit.index),
+            None => None,
+        }
+    }
+
+    /// An index up to which the logs of both nodes are known to be equal.
+    fn shared_with(&self, other: &Self) -> Index {
+        for leadership in self.leaderships.iter().rev() {
+            if other.leaderships.contains(leadership) {
+                let ends = [self, other].map(|it| it.end_of(leadership.term));
+                return ends[0].min(ends[1]).unwrap_or(leadership.first);
+            }
+        }
+        Index(0)
+    }
 }
 
 /// What a node must do about a testimony.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Verdict {
+    /// The hold that the evidence calls for.
+    pub(super) hold: Option<Hold>,
+    /// Whether a quorum shares this node's history.
+    pub(super) is_upheld: bool,
+    /// Whether the sender gets this node's testimony.
+    pub(super) replies: bool,
+    /// The peers to ask for theirs.
+    pub(super) questions: Vec<NodeId>,
+}
+
+/// How a peer's history compares with this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    Continue,
-    /// Stop, because the sender leads a quorum that lacks entries which are committed here.
-    Stop,
+enum Comparison {
+    /// One is a prefix of the other, and the peer is an admitted member of this cluster.
+    Agrees,
+    /// One of the two leads, and lacks what the other has committed.
+    Misses,
+    /// They have committed different entries.
+    Forked,
 }
 
 /// What a node does with a message of Raft.
@@ -135,8 +179,11 @@ pub(super) struct Witness {
     own: Option<Leadership>,
     /// The leader and term whose history agrees with this node's, on the present link.
     verified: Option<(NodeId, Term)>,
-    /// The peers that have committed other entries than this node.
-    forked: BTreeSet<NodeId>,
+    /// What each peer has last said on the present link.
+    peers: BTreeMap<NodeId, Comparison>,
+    /// The leader and term that have shown their quorum to this held node, and whether the node has
+    /// writes which that leader lacks.
+    outweighed: Option<(NodeId, Term, bool)>,
     /// The members for which this leader has yet to raise an alarm.
     unreported: BTreeSet<NodeId>,
     /// Whether `committed` has changed since it was last taken to be stored.
@@ -151,7 +198,8 @@ impl Witness {
             pending: BTreeMap::new(),
             own: None,
             verified: None,
-            forked: BTreeSet::new(),
+            peers: BTreeMap::new(),
+            outweighed: None,
             unreported: BTreeSet::new(),
             is_changed: false,
         }
@@ -179,6 +227,10 @@ impl Witness {
             let previous_term = log.term_at(before).unwrap_or_default();
             let own = Leadership { term, first: before.next(), previous_term, nonce: self.nonce };
             self.own = Some(own);
+            // An empty node may have taken over the list of a cluster that is gone since.
+            let known = self.committed.len();
+            self.committed.retain(|_, known| known.first < own.first);
+            self.is_changed |= self.committed.len() != known;
             self.pending.insert(term, own);
         }
         if !self.pending.is_empty() {
@@ -224,7 +276,24 @@ impl Witness {
     /// The process at the other end of a new link may be another one.
     pub(super) fn on_linked(&mut self, peer: NodeId) {
         self.verified.take_if(|(leader, _)| *leader == peer);
-        self.forked.remove(&peer);
+        self.peers.remove(&peer);
+    }
+
+    /// The peers that have committed other entries than this node.
+    pub(super) fn forked(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.keys().copied().filter(|peer| self.has_forked_from(*peer))
+    }
+
+    fn has_forked_from(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer) == Some(&Comparison::Forked)
+    }
+
+    /// The leader for whose history this held node can give up its own without any loss.
+    pub(super) fn outvoted_by(&self) -> Option<NodeId> {
+        match self.outweighed {
+            Some((leader, _, false)) => Some(leader),
+            _ => None,
+        }
     }
 
     /// Judges a message from a peer that is able to send a testimony.
@@ -237,7 +306,10 @@ impl Witness {
         {
             // Raft itself ignores the leaders of other clusters.
             Admission::Accept
-        } else if self.forked.contains(&from) {
+        } else if self.outweighed == Some((from, message.term, true)) {
+            // This leader has nothing new to say.
+            Admission::Drop
+        } else if self.has_forked_from(from) {
             if changes_log { Admission::Ask } else { Admission::Drop }
         } else if changes_log
             && self.verified != Some((from, message.term))
@@ -252,48 +324,93 @@ impl Witness {
     pub(super) fn on_testimony(
         &mut self,
         state: &State,
-        from: NodeId,
+        (from, incarnation): (NodeId, Incarnation),
         theirs: &Testimony,
     ) -> Verdict {
         let own = self.testimony(state, false);
-        self.forked.remove(&from);
+        let earlier = self.peers.remove(&from);
+        let mut verdict = Verdict { replies: theirs.is_question, ..Verdict::default() };
         // Another cluster has another history for a good reason.
         let have_formed = ![own.cluster, theirs.cluster].contains(&Incarnation::UNKNOWN);
         if have_formed && own.cluster != theirs.cluster {
-            return Verdict::Continue;
+            return verdict;
         }
-        let has_forked = own.has_forked_from(theirs);
-        let is_same_cluster = own.cluster == theirs.cluster;
-        if has_forked && self.forked.len() < PEERS_MAX {
-            self.forked.insert(from);
+        let configuration = state.raft.configuration();
+        let comparison = if own.has_forked_from(theirs) {
+            Comparison::Forked
+        } else if own.is_missed_by(theirs) || theirs.is_missed_by(&own) {
+            Comparison::Misses
+        } else {
+            Comparison::Agrees
+        };
+        let counts = comparison != Comparison::Agrees
+            || (have_formed && configuration.incarnation_of(from) == incarnation);
+        if counts && self.peers.len() < PEERS_MAX {
+            self.peers.insert(from, comparison);
         }
-        let is_member = is_same_cluster && state.raft.configuration().members.contains_key(&from);
-        if state.is_leader() && is_member && (has_forked || theirs.is_missed_by(&own)) {
-            self.unreported.insert(from);
+        if have_formed && shows_old_copy(state, from, theirs, comparison) {
+            verdict.hold = Some(Hold::OldCopy);
         }
-        if has_forked || own.is_missed_by(theirs) {
-            self.verified.take_if(|(leader, _)| *leader == from);
-            // A cluster that has yet to form proves nothing against one that has.
-            let may_overrule = is_same_cluster || own.cluster == Incarnation::UNKNOWN;
-            let is_led = own.has_quorum || state.remote_leader().is_some_and(|own| own != from);
-            let is_overruled = theirs.has_quorum && may_overrule && !is_led;
-            return if is_overruled { Verdict::Stop } else { Verdict::Continue };
+        if comparison == Comparison::Agrees {
+            let agrees = |id| id == state.config.id || self.peers.get(&id) == Some(&comparison);
+            verdict.is_upheld = counts && configuration.has_quorum(agrees);
+            self.follow(from, &own, theirs);
+            return verdict;
         }
-        if let Some(leadership) = theirs.current.filter(|current| current.term >= own.term) {
-            self.verified = Some((from, leadership.term));
-            // What an earlier leader has said about entries that never came here is now moot.
-            let known = self.committed.len();
-            self.committed.retain(|_, known| {
-                known.first <= own.commit.index || theirs.leaderships.contains(known)
-            });
-            self.is_changed |= self.committed.len() != known;
-            theirs.leaderships.iter().for_each(|known| self.record(*known));
-            if self.pending.len() >= LEADERSHIPS_MAX {
-                self.pending.pop_first();
+
+        self.verified.take_if(|(leader, _)| *leader == from);
+        if state.is_leader() && verdict.hold.is_none() && own.cluster == theirs.cluster {
+            // Every node speaks once on a new link. Only one with lost writes answers after that.
+            if earlier.is_none_or(|earlier| earlier == Comparison::Agrees) {
+                verdict.questions.push(from);
+            } else if !theirs.is_question {
+                self.unreported.insert(from);
             }
-            self.pending.insert(leadership.term, leadership);
         }
-        Verdict::Continue
+        // A cluster that has yet to form proves nothing against one that has.
+        let may_overrule = own.cluster == theirs.cluster || own.cluster == Incarnation::UNKNOWN;
+        let Some(leadership) = theirs.current.filter(|_| may_overrule) else { return verdict };
+        let has_own_writes = has_writes_after(state, own.shared_with(theirs));
+        // Two leaders must not answer each other for ever.
+        verdict.replies = has_own_writes && (theirs.is_question || !state.is_leader());
+        if !theirs.has_quorum {
+            return verdict;
+        }
+        let is_led = own.has_quorum || state.remote_leader().is_some_and(|leader| leader != from);
+        if verdict.hold.is_none() && !is_led {
+            let may_agree = |id| self.peers.get(&id).is_none_or(|it| *it == Comparison::Agrees);
+            if configuration.has_quorum(may_agree) {
+                // What they have said on their links may be from before they followed this leader.
+                verdict.questions.extend(configuration.all_voters().filter(|id| may_agree(*id)));
+            } else {
+                verdict.hold = Some(Hold::LostWrites);
+            }
+        }
+        let holds = state.raft.inspect().holds();
+        let is_held = [Hold::OldCopy, Hold::LostWrites].into_iter().any(|it| holds.contains(it));
+        if is_held || verdict.hold.is_some() {
+            self.outweighed = Some((from, leadership.term, has_own_writes));
+        }
+        verdict
+    }
+
+    /// Takes over the list of a peer whose history agrees with this node's, if that is the leader.
+    fn follow(&mut self, from: NodeId, own: &Testimony, theirs: &Testimony) {
+        let Some(leadership) = theirs.current.filter(|current| current.term >= own.term) else {
+            return;
+        };
+        (self.verified, self.outweighed) = (Some((from, leadership.term)), None);
+        // What an earlier leader has said about entries that never came here is now moot.
+        let known = self.committed.len();
+        self.committed.retain(|_, known| {
+            known.first <= own.commit.index || theirs.leaderships.contains(known)
+        });
+        self.is_changed |= self.committed.len() != known;
+        theirs.leaderships.iter().for_each(|known| self.record(*known));
+        if self.pending.len() >= LEADERSHIPS_MAX {
+            self.pending.pop_first();
+        }
+        self.pending.insert(leadership.term, leadership);
     }
 
     /// An alarm that this leader should propose now.
@@ -312,6 +429,48 @@ impl Witness {
     pub(super) fn on_alarm_proposed(&mut self, node: NodeId) {
         self.unreported.remove(&node);
     }
+}
+
+/// Whether the testimony of a peer in the same cluster proves that this node has forgotten changes
+/// of the members.
+fn shows_old_copy(state: &State, from: NodeId, theirs: &Testimony, comparison: Comparison) -> bool {
+    let (configuration, id) = (state.raft.configuration(), state.config.id);
+    // A node that is being resynced passes through the configurations of its predecessor.
+    if configuration.members.contains_key(&from)
+        || configuration.incarnation_of(id) != state.config.incarnation
+    {
+        return false;
+    }
+    let has_forked = comparison == Comparison::Forked;
+    if configuration.all_voters().eq([id]) {
+        return has_forked || theirs.commit.index > state.raft.log().last_index();
+    }
+    // A peer with a lower ID may have been removed, and be the old copy itself.
+    has_forked && theirs.has_quorum && from > configuration.highest_id
+}
+
+/// Whether the log may have anything after `index` that a client has asked for, committed or not.
+fn has_writes_after(state: &State, index: Index) -> bool {
+    let log = state.raft.log();
+    for index in index.0 + 1..=log.last_index().0 {
+        let Some(entry) = log.entry(Index(index)) else { return true };
+        let Payload::Command(bytes) = &entry.payload else { continue };
+        let is_upkeep = |command: &Command| {
+            matches!(
+                command.write,
+                Write::Tick
+                    | Write::RenewAll
+                    | Write::Configure(_)
+                    | Write::SetLimits { .. }
+                    | Write::SetQuota { .. }
+                    | Write::Raise(_)
+            )
+        };
+        if !Command::decode_all(bytes).is_some_and(|commands| commands.iter().all(is_upkeep)) {
+            return true;
+        }
+    }
+    false
 }
 
 fn last_committed(state: &State) -> EntryId {

@@ -28,6 +28,16 @@ pub struct Descent {
 pub struct Ancestry(Vec<(Incarnation, Revision)>);
 
 impl Ancestry {
+    /// The last write that both include, if they have a known cluster in common.
+    pub fn shared_with(&self, other: &Self) -> Option<Revision> {
+        let known = self.0.iter().rev().filter(|(cluster, _)| *cluster != Incarnation::UNKNOWN);
+        let mut shared = known.filter_map(|(cluster, own)| {
+            let (_, theirs) = other.0.iter().find(|(other, _)| other == cluster)?;
+            Some(*own.min(theirs))
+        });
+        shared.next()
+    }
+
     /// Whether these writes are known to include all of `other`.
     pub fn includes(&self, other: &Self) -> bool {
         let &(cluster, last) = other.0.last().expect("an ancestry is never empty");

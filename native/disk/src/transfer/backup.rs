@@ -5,7 +5,8 @@ use crate::files::durable::create_private;
 use crate::log::writer::WriterHandle;
 use crate::system::limits::measure_volume;
 use raft_kv_backup::{Backup, Chunk, Format, Source};
-use raft_kv_log::wal::Snapshot;
+use raft_kv_consensus::Entry;
+use raft_kv_log::wal::{ReplayError, Snapshot};
 use raft_kv_protocol::id::{ClusterId, Ticket};
 use raft_kv_replica::storage::CloneHolder;
 use std::io::{self, Write as _};
@@ -24,6 +25,8 @@ const SEND_INTERVAL_BYTES: usize = 64 << 20;
 #[derive(Debug)]
 pub struct StateClone {
     pub snapshot: Snapshot,
+    /// The entries after the clone's last one, if its user has asked for them.
+    tail: Vec<Entry>,
     handle: CloneHandle,
     spool: PathBuf,
 }
@@ -47,9 +50,18 @@ pub(crate) fn check_room(file: &Path, bytes: u64) -> io::Result<()> {
 
 impl StateClone {
     /// Takes the `snapshot` that the replica has registered for the backup with this `id`.
-    pub fn new(id: Ticket, snapshot: Snapshot, writer: &WriterHandle) -> Self {
+    pub fn new(id: Ticket, snapshot: Snapshot, tail: Vec<Entry>, writer: &WriterHandle) -> Self {
         let handle = writer.clones.handle(CloneHolder::Backup(id));
-        Self { snapshot, handle, spool: writer.dir.new_spool() }
+        Self { snapshot, tail, handle, spool: writer.dir.new_spool() }
+    }
+
+    /// Applies the end of the log, which is not known to be committed. This may read values.
+    ///
+    /// # Errors
+    /// An entry is of another version, or compares a corrupt value.
+    pub fn apply_tail(mut self) -> Result<Self, ReplayError> {
+        std::mem::take(&mut self.tail).iter().try_for_each(|entry| self.snapshot.apply(entry))?;
+        Ok(self)
     }
 
     /// Passes the backup to `send`, which returns a chunk that the client has not taken within a
@@ -78,7 +90,7 @@ impl StateClone {
         may_be_stale: bool,
         send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
     ) -> io::Result<()> {
-        let Self { snapshot, handle, spool } = self;
+        let Self { snapshot, handle, spool, .. } = self;
         // Each byte is measured first, and encoded later.
         let advance = |bytes| _ = handle.advance(bytes / 2);
         let backup = Backup { may_be_stale, ..Backup::new(Source::Cluster, cluster, snapshot) };

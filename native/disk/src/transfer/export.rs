@@ -3,18 +3,18 @@
 use crate::error::NodeError;
 use crate::files::durable::io_error;
 use crate::quarantine;
-use crate::startup::halt;
+use crate::startup::hold;
 use crate::startup::recovery::{
     self, Content, READ_CHUNK_BYTES, RecoveredState, RecoveryError, Salvaged, StoredSnapshot,
     unsupported_error,
 };
 use raft_kv_backup::{Backup, Progress, Scratch, Source};
+use raft_kv_consensus::Hold;
 use raft_kv_log::wal::{ReplayError, Snapshot};
 use raft_kv_net::clock::format_time;
 use raft_kv_protocol::api::CLUSTER_VERSION_MAX;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::{EntryId, NodeId};
-use raft_kv_replica::startup::Halt;
 use std::cell::Cell;
 use std::mem;
 use std::path::Path;
@@ -176,8 +176,8 @@ pub fn read(
         return Err(no_state());
     }
     let mut warnings = Vec::from_iter(corruption.map(|reason| loss(&reason, &state)));
-    warnings.extend((halt::read(path)? == Some(Halt::Diverged)).then(|| {
-        "the node has stopped because its state differed from the majority's, so compare this \
+    warnings.extend(hold::read(path)?.holds.contains(Hold::Diverged).then(|| {
+        "the node is held because its state differed from the majority's, so compare this \
          state with theirs before you restore it"
             .to_owned()
     }));

@@ -1,4 +1,5 @@
-//! Replaces the data in a data directory with a restored state, and keeps the old data.
+//! Replaces the data in a data directory with a restored state or with none, and keeps the old
+//! data.
 //!
 //! The new `member` is written in a folder beside the old one. Then the old one moves away, and the
 //! new one takes its place. A start after a crash [settles](settle) on one of the two, so a node
@@ -11,9 +12,10 @@ use crate::files::durable::{create_directory, io_error, is_present, sync_directo
 use crate::files::layout::{self, MEMBER, SNAP, WAL, member};
 use crate::files::name::{IDENTITY, Name, own_files};
 use crate::files::undo;
+use crate::identity::Identity;
 use crate::startup::recovery::{self, Content};
 use crate::startup::restored;
-use crate::startup::{etcd_directory, succession, wal_dir};
+use crate::startup::{etcd_directory, hold, succession, wal_dir};
 use crate::system::old_copies::RESTORE_PREFIX;
 use crate::transfer::{export, import};
 use crate::{markers, quarantine};
@@ -21,6 +23,7 @@ use raft_kv_backup::{Backup, NewCluster, NewerWrites, Progress};
 use raft_kv_net::clock::wall_time;
 use raft_kv_protocol::announcement::Succession;
 use raft_kv_protocol::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
+use raft_kv_replica::lifecycle::Record;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -147,13 +150,51 @@ pub fn replace(
     if import::check_target(path).is_ok() {
         return import::create(path, cluster, node, progress).map(|()| None);
     }
+    replace_with(path, cluster, node, &Record::default(), progress).map(Some)
+}
+
+/// Does as [`replace`] in a directory that has data. The new one starts with this `record`.
+///
+/// # Errors
+/// As for [`replace`].
+pub fn replace_with(
+    path: &Path,
+    cluster: NewCluster,
+    node: NodeId,
+    record: &Record,
+    progress: &Progress,
+) -> Result<PathBuf, NodeError> {
     let _lock = lock(path)?;
     import::check_space_for(path, &cluster)?;
-    let staging = path.join(STAGING);
-    let aside =
-        import::create(&staging, cluster, node, progress).and_then(|()| rename_member(path));
+    swap(path, |staging| {
+        import::create(staging, cluster, node, progress)?;
+        hold::write(staging, record)
+    })
+}
+
+/// Moves the data in `path` [aside](move_aside), and leaves a directory without a log that has this
+/// `identity` and `record`. A blank one could create a cluster. Returns where the data is.
+///
+/// # Errors
+/// The directory is in use or cannot be written. It then still has its data.
+pub fn empty(path: &Path, identity: &Identity, record: &Record) -> Result<PathBuf, NodeError> {
+    settle(path)?;
+    let _lock = lock(path)?;
+    swap(path, |staging| {
+        let dir = DataDir::create(staging)?.prepare_member()?;
+        hold::write(staging, record)?;
+        dir.write_identity(identity, &mut Vec::new()).map_err(|it| io_error("write to", path, &it))
+    })
+}
+
+/// Has `create` write a data directory, whose `member` then takes the place of that in `path`.
+fn swap(
+    path: &Path,
+    create: impl FnOnce(&Path) -> Result<(), NodeError>,
+) -> Result<PathBuf, NodeError> {
+    let aside = create(&path.join(STAGING)).and_then(|()| rename_member(path));
     let settled = settle_locked(path).map_err(|error| io_error("write to", path, &error));
-    aside.and_then(|aside| settled.map(|()| Some(aside)))
+    aside.and_then(|aside| settled.map(|()| aside))
 }
 
 /// Durably moves the data in `path` to the new data directory `PATH/before-restore-SECONDS`, and
@@ -172,7 +213,7 @@ pub fn move_aside(path: &Path) -> Result<Option<PathBuf>, NodeError> {
 
 /// Deletes the data directory `aside` of a node that had no log, unless it has quarantined files or
 /// an operator's. Returns whether it is gone.
-pub(crate) fn delete_if_empty(aside: &Path) -> bool {
+pub fn delete_if_empty(aside: &Path) -> bool {
     let member = member(aside);
     let Ok(files) = own_files(&member).map(Vec::from_iter) else { return false };
     if files.iter().any(|(name, _)| *name == Name::Quarantined) {

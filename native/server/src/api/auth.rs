@@ -20,7 +20,7 @@ use hyper::header::AUTHORIZATION;
 use hyper::http::Extensions;
 use passwords::Passwords;
 use raft_kv_protocol::api::{
-    AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, Read, Secret, Write,
+    AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, ROOT, Read, Secret, Write,
 };
 use raft_kv_protocol::error::{AuthError, Error};
 use raft_kv_protocol::request::{Consistency, Request};
@@ -29,8 +29,10 @@ use raft_kv_protocol::wire::Credentials;
 use raft_kv_store::auth::Auth;
 use rounds::Rounds;
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use token::{Claims, Tokens};
+use tokio::task::spawn_blocking;
 
 /// The header in which etcd's gRPC clients send their token. Others use `Authorization`.
 pub(crate) const TOKEN_HEADER: &str = "token";
@@ -105,6 +107,7 @@ impl Remote {
 pub(crate) struct Authenticator {
     view: Arc<ReplicaView>,
     inbox: Inbox,
+    data_dir: PathBuf,
     token_lifetime_seconds: u64,
     passwords: Passwords,
     tokens: Tokens,
@@ -125,6 +128,7 @@ impl Authenticator {
             passwords: Passwords::new(settings.options.bcrypt_cost, memory),
             view,
             inbox,
+            data_dir: settings.options.data_dir.clone(),
             token_lifetime_seconds: admission.token_lifetime.as_secs(),
             tokens,
             probes: Default::default(),
@@ -152,6 +156,7 @@ impl Authenticator {
                 return Ok(if caller.name().is_some() { caller } else { remote.unverified() });
             }
             Some(Credentials::Password { user, password }) => (user, password),
+            Some(Credentials::DataDirectory(_)) => unreachable!("no header has such credentials"),
         };
         // Basic credentials come with every request, so a known password needs no catching up.
         if let Some(caller) = self.passwords.recall(&self.users(), remote.ip, &user, &password)? {
@@ -212,6 +217,21 @@ impl Authenticator {
                 let token = self.token_for(&caller).await?;
                 Ok((caller, token))
             }
+            Credentials::DataDirectory(secret) => {
+                let proof = self.data_dir.join(raft_kv_net::password::proof_name(secret));
+                let is_proved = spawn_blocking(move || proof.exists()).await.unwrap_or(false);
+                let users = self.users();
+                if !is_proved && users.is_enabled() {
+                    return Err(AuthError::LoginFailed.into());
+                } else if !is_proved {
+                    return Err(AuthError::NotEnabled.into());
+                }
+                let root = users.user(ROOT).filter(|_| users.is_enabled());
+                let password_revision = root.map(|root| root.password_revision);
+                let caller = Caller::User { name: ROOT.into(), password_revision };
+                let token = self.token_for(&caller).await?;
+                Ok((caller, token))
+            }
         }
     }
 
@@ -238,6 +258,10 @@ impl Authenticator {
     /// # Errors
     /// [`Error::NoQuorum`] if a restored cluster cannot commit its first key.
     pub(crate) async fn token_for(&self, caller: &Caller) -> Result<Secret, Error> {
+        // A held node cannot commit a key, and its operator must be able to log in.
+        if self.view.has_holds() && self.view.leader().is_none() {
+            return Ok(self.sign(caller));
+        }
         if self.users().lacks_key() {
             let token_key = Secret::new(raft_kv_net::password::random_bytes::<32>());
             let write = Write::Auth(AuthChange::SupplyTokenKey { token_key });
@@ -335,7 +359,9 @@ impl Authenticator {
     /// The current users and `true`, or without a quorum those that this node knows and `false`.
     async fn latest_users(&self) -> Result<(Auth, bool), Error> {
         let is_current = self.catch_up().await;
-        let is_known = is_current || self.probe(Probe::Local).await.is_ok();
+        let is_known = is_current
+            || (self.view.has_holds() && self.view.knows_users())
+            || self.probe(Probe::Local).await.is_ok();
         if is_known { Ok((self.users(), is_current)) } else { Err(Error::Incomplete) }
     }
 

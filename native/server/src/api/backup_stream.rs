@@ -10,6 +10,7 @@ use futures_util::SinkExt;
 use raft_kv_backup::{Chunk, Format};
 use raft_kv_disk::background;
 use raft_kv_disk::files::data::corruption_in;
+use raft_kv_disk::transfer::backup::StateClone;
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket, with_send_timeout};
 use raft_kv_protocol::api::{Caller, KeyRange, Lineage, Point, Range, Read};
 use raft_kv_protocol::error::Error;
@@ -88,11 +89,32 @@ impl BackupStream {
             api.inbox.submit(caller.clone(), local, Responder::Attempt).await?;
         }
         api.auth.users().require_root(caller)?;
-        let (sender, clone) = oneshot::channel();
-        api.inbox.send_for_client(Inbound::CloneState(sender));
+        let (reply, clone) = oneshot::channel();
+        api.inbox.send_for_client(Inbound::CloneState { reply, wants_tail: false });
         let clone = clone.await.map_err(|_| Error::Incomplete)?;
+        clone.snapshot.store.auth().require_root(caller)?;
+        if !is_current {
+            warn!(
+                revision = %clone.snapshot.store.revision(),
+                "this node has no leader, so the backup may be stale; it lacks the writes that the \
+                 node does not know to be committed"
+            );
+        }
+        Self::of(api, caller, clone, format, is_current)
+    }
+
+    /// Starts a backup of `clone`, for a `caller` that is known to be an administrator.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`] if too many backups are running.
+    pub(super) fn of(
+        api: &Api,
+        caller: &Caller,
+        clone: StateClone,
+        format: Format,
+        is_current: bool,
+    ) -> Result<Self, Error> {
         let snapshot = &clone.snapshot;
-        snapshot.store.auth().require_root(caller)?;
         let store = &snapshot.store;
         let is_large =
             store.memory_limit().is_some_and(|it| store.footprint().unused_bytes() < it / 2)
@@ -102,13 +124,6 @@ impl BackupStream {
         let point @ Point { revision, .. } = snapshot.point();
         let lineage = snapshot.store.lineage(&snapshot.meta.configuration);
         info!(%revision, "sending a backup to {caller}");
-        if !is_current {
-            warn!(
-                %revision,
-                "this node has no leader, so the backup may be stale; it lacks the writes that the \
-                 node does not know to be committed"
-            );
-        }
         let cluster = api.settings.identity.cluster;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let encode = move || {
@@ -147,7 +162,7 @@ impl BackupStream {
     }
 }
 
-/// Responds to [`Frame::Backup`].
+/// Sends the backup that `start` begins, in [`Frame::BackupChunk`]s.
 ///
 /// # Errors
 /// The backup cannot start, the client stops reading, or the node shuts down.
@@ -156,11 +171,10 @@ pub(super) async fn send(
     caller: &Caller,
     socket: &mut Socket,
     encoding: Encoding,
+    start: impl Future<Output = Result<BackupStream, Error>>,
 ) -> Result<(), ConnectionError> {
     let sending = async {
-        let mut backup = BackupStream::start(api, caller, Format::RaftKv)
-            .await
-            .map_err(ConnectionError::Protocol)?;
+        let mut backup = start.await.map_err(ConnectionError::Protocol)?;
         while let Some((data, remaining_bytes)) =
             backup.next().await.map_err(ConnectionError::Protocol)?
         {

@@ -211,7 +211,8 @@ pub(crate) fn serve_directly(
 /// Why a node does not even start a call with these `headers`, if it does not.
 fn refusal_of(backend: &Backend, headers: &HeaderMap, is_for_operators: bool) -> Option<Status> {
     if backend.api.view.is_unavailable() && !is_for_operators {
-        return Some(errors::status(Error::Unavailable));
+        let is_held = backend.api.view.has_holds() && backend.leader().is_none();
+        return Some(errors::status(if is_held { Error::Held } else { Error::Unavailable }));
     }
     (requires_leader(headers) && backend.leader().is_none()).then(errors::no_leader)
 }

@@ -84,7 +84,7 @@ pub(super) async fn permit(api: &Api, is_empty_wanted: bool) -> Result<(), Strin
 }
 
 async fn member_with_quarantined_data(api: &Api) -> Option<NodeId> {
-    let own = api.transport.fencing.announcement(&api.inbox.position().await?);
+    let own = api.transport.life.announcement(&api.inbox.standing().await?);
     let members = api.settings.startup_members.iter();
     let calls = members.map(|(_, address)| exchange(address, &api.settings.tls, &own));
     let mut others = join_all(calls).await.into_iter().flatten().map(|it| it.announcement);

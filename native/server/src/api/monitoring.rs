@@ -137,7 +137,7 @@ fn diagnostics(api: &Api) -> Diagnostics {
         requests: Outcome::ALL.into_iter().map(count).sum(),
         failed_requests: count(Outcome::Failed),
         recent: history.recent(now),
-        foreign_nodes: api.transport.fencing.foreign_nodes(),
+        foreign_nodes: api.transport.life.foreign_nodes(),
         // Once a leader has made contact, the files are no longer the last copy.
         has_quarantined_data: api.settings.has_quarantined_data && api.view.known_commit().0 == 0,
     }
@@ -252,6 +252,8 @@ fn consensus(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     let help = "Whether this node may have forgotten something, and has no leader to confirm it.";
     let is_unconfirmed = status.not_ready.contains(&NotReady::Unconfirmed);
     out.gauge("raft_kv_unconfirmed", help, u64::from(is_unconfirmed))?;
+    let help = "Whether this node is held, and serves no key.";
+    out.gauge("raft_kv_held", help, u64::from(status.hold().is_some()))?;
     let alarms = Alarm::ALL.map(|alarm| {
         (vec![("alarm", alarm.code().to_owned())], u64::from(alarm.is_raised(status)))
     });

@@ -14,6 +14,7 @@ use raft_kv_protocol::api::{Caller, ROOT};
 use raft_kv_protocol::id::{ClusterId, Incarnation, Index};
 use raft_kv_protocol::request::{Reply, Request, Status};
 use raft_kv_protocol::wire::{RestoreOrder, RestorePlan, RestoreRefusal, RestoreStep};
+use std::collections::BTreeSet;
 use tokio::sync::{SetOnce, watch};
 use tokio::task::spawn_blocking;
 use tracing::info;
@@ -30,13 +31,11 @@ pub(crate) struct Orders {
 }
 
 impl Orders {
-    /// Commits the prepared order if it creates `cluster`, and returns whether it does.
-    pub(crate) fn commit(&self, cluster: ClusterId) -> bool {
-        let Some(order) = self.prepared_for(cluster) else { return false };
-        if self.committed.set(order).is_ok() {
+    /// Commits the prepared order if it creates `cluster`.
+    pub(crate) fn commit(&self, cluster: ClusterId) {
+        if self.prepared_for(cluster).is_some_and(|order| self.committed.set(order).is_ok()) {
             info!(target: "audit", user = ?ROOT, "audit: restore");
         }
-        true
     }
 
     fn prepared_for(&self, cluster: ClusterId) -> Option<RestoreOrder> {
@@ -144,13 +143,13 @@ async fn check_other_nodes(
     plan: &RestorePlan,
     initial_members: &[String],
 ) -> Result<(), RestoreRefusal> {
-    let fencing = &api.transport.fencing;
-    let mut addresses = fencing.contacts();
+    let life = &api.transport.life;
+    let mut addresses = BTreeSet::from_iter(life.lock().fence.contacts().cloned());
     addresses.extend(plan.members.iter().map(|member| member.address.clone()));
     addresses.extend(initial_members.iter().chain(&plan.source_members).cloned());
     addresses.remove(&api.settings.options.address);
     let restarting = || RestoreRefusal::NotYet(format!("node {} is restarting", status.node));
-    let own = fencing.announcement(&api.inbox.position().await.ok_or_else(restarting)?);
+    let own = life.announcement(&api.inbox.standing().await.ok_or_else(restarting)?);
     let exchanges = addresses.iter().map(|address| exchange(address, &api.settings.tls, &own));
     let responses = join_all(exchanges).await;
 

@@ -11,8 +11,9 @@ pub(crate) mod placement;
 
 use crate::api::admission::wrong_port;
 use crate::api::auth::Remote;
+use crate::api::backup_stream::BackupStream;
 use crate::api::monitoring::{self, Query};
-use crate::api::{Api, backup_stream, init, member_address, relay, restore};
+use crate::api::{Api, backup_stream, init, member_address, recover, relay, restore};
 use crate::budget::meter::{self, SMALL_BYTES_MAX};
 use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
@@ -36,6 +37,7 @@ use raft_kv_net::websocket::{
 use raft_kv_protocol::api::{Caller, WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{NodeId, Revision};
+use raft_kv_protocol::recovery::Step;
 use raft_kv_protocol::request::Request;
 use raft_kv_protocol::wire::{Credentials, Frame, RestoreStep, Welcome};
 use raft_kv_store::fair::Purpose;
@@ -559,7 +561,7 @@ impl<'a> Connection<'a> {
                 let committed = committed.filter(|_| accepted.is_ok());
                 self.feed(socket, Frame::RestoreAccepted(accepted)).await?;
                 let sent = with_send_timeout(SEND_TIMEOUT, socket.flush()).await;
-                committed.into_iter().for_each(|it| _ = self.api.restore_orders.commit(it));
+                committed.into_iter().for_each(|it| self.api.restore_orders.commit(it));
                 return sent;
             }
             Frame::PermitBootstrap | Frame::PermitEmptyBootstrap => {
@@ -571,8 +573,11 @@ impl<'a> Connection<'a> {
                 return self.feed(socket, Frame::BootstrapPermitted(permitted)).await;
             }
             Frame::Backup => {
-                return backup_stream::send(self.api, &self.caller, socket, self.encoding).await;
+                let (api, caller) = (self.api, &self.caller);
+                let start = BackupStream::start(api, caller, raft_kv_backup::Format::RaftKv);
+                return backup_stream::send(api, caller, socket, self.encoding, start).await;
             }
+            Frame::Recover(step) => return self.recover(socket, *step).await,
             Frame::Observe => {
                 let bytes = self.api.budget.capacity() / OBSERVER_DIVISOR;
                 let charge = self.account.charge(Purpose::Watch, bytes);
@@ -589,6 +594,29 @@ impl<'a> Connection<'a> {
         let answer = monitoring::answer(self.api, &self.account, query, self.dialect()).await;
         let (message, _charge) = answer.map_err(ConnectionError::Protocol)?;
         codec::feed(socket, &self.account, message, SEND_TIMEOUT).await
+    }
+
+    /// Takes a step of `raft-cli recover`.
+    async fn recover(&mut self, socket: &mut Socket, step: Step) -> Result<(), ConnectionError> {
+        let (api, caller) = (self.api, &self.caller);
+        recover::authorize(api, self.remote, caller, &step)
+            .await
+            .map_err(ConnectionError::Protocol)?;
+        let report = match step {
+            Step::Report => recover::report(api).await,
+            Step::Order(incarnation, order) => {
+                recover::order(api, caller, incarnation, order).await
+            }
+            Step::Backup => {
+                let start = async {
+                    let clone =
+                        recover::whole_state(api).await.map_err(|reason| invalid(&reason))?;
+                    BackupStream::of(api, caller, clone, raft_kv_backup::Format::RaftKv, false)
+                };
+                return backup_stream::send(api, caller, socket, self.encoding, start).await;
+            }
+        };
+        self.feed(socket, Frame::Recovery(report)).await
     }
 
     /// Joins the client to member `to` for the rest of the connection, unless that is unreachable.

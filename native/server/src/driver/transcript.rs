@@ -147,7 +147,7 @@ impl Transcript {
             Event::ForeignLeader { node } => {
                 warn!(
                     "ignoring node {node}: it leads another cluster with the same ID; see \
-                     raft-cli manual two-clusters"
+                     raft-cli recover"
                 );
                 None
             }
@@ -162,7 +162,7 @@ impl Transcript {
             Event::Diverged { index } => {
                 (self.is_leader, self.is_candidate) = (false, false);
                 error!("this node's state after entry {index} differs from the majority's");
-                Some(format!("[{}] Stopped: state differs from the majority", self.role()))
+                Some(format!("[{}] Held: state differs from the majority", self.role()))
             }
             Event::HoldsLostWrites { leader, commit } => {
                 (self.is_leader, self.is_candidate) = (false, false);
@@ -170,7 +170,7 @@ impl Transcript {
                     "leader {leader} lacks entries up to {commit} that are committed on this node, \
                      so the majority has lost writes"
                 );
-                Some(format!("[{}] Stopped: holds writes that the majority has lost", self.role()))
+                Some(format!("[{}] Held: has writes that the majority has lost", self.role()))
             }
             Event::Confirmed => {
                 info!("this node is confirmed, and its vote counts again");

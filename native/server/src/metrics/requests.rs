@@ -82,7 +82,7 @@ impl Outcome {
             Ok(_) => Self::Ok,
             Err(
                 Error::OutcomeUnknown
-                | Error::Diverged
+                | Error::Held
                 | Error::CorruptValue
                 | Error::LostChange { .. },
             ) => Self::Failed,

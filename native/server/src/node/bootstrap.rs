@@ -1,5 +1,5 @@
-//! Bootstrap: describes the flags and the data directory to [`decide`], asks the peers, and opens
-//! the directory as it has decided.
+//! Bootstrap: describes the flags and the data directory to a [`Start`], asks the peers for it, and
+//! opens the directory as it has decided.
 //!
 //! Some things are settled before that:
 //!
@@ -13,49 +13,36 @@
 
 use crate::node::discovery::{KnownCluster, check_join, cluster_at};
 use crate::node::standby::Standby;
-use crate::node::{Exit, by_address, force, inquiry, refusal};
+use crate::node::{Previous, by_address, force, inquiry, messages};
 use crate::options::{BootstrapMode, NodeOptions};
 use crate::settings::Tls;
-use crate::view::Position;
+use raft_kv_consensus::Hold;
 use raft_kv_disk::error::NodeError;
 use raft_kv_disk::identity::{Identity, Origin, random};
 use raft_kv_disk::markers::Marker;
 use raft_kv_disk::quarantine;
-use raft_kv_disk::startup::confirmation::{self, Doubt};
+use raft_kv_disk::startup::hold::{self, Doubt};
 use raft_kv_disk::startup::labels::Labels;
 use raft_kv_disk::startup::recovery::{self, Content, Inspected, Opened};
-use raft_kv_disk::startup::{etcd_directory, halt, permission, succession, wal_dir};
+use raft_kv_disk::startup::{etcd_directory, permission, place, succession, wal_dir};
 use raft_kv_disk::transfer::{conversion, replace};
-use raft_kv_protocol::error::Error;
-use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, Process, StartId};
+use raft_kv_net::clock::Clock;
+use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, StartId};
 use raft_kv_protocol::text::shell;
-use raft_kv_replica::fencing::Fence;
-use raft_kv_replica::link::Settings;
-use raft_kv_replica::startup::{
-    self, Answer, Bootstrap, Decision, Directory, Flags, Refusal, decide,
+use raft_kv_replica::Standing;
+use raft_kv_replica::lifecycle::{
+    Bootstrap, Decision, Directory, Flags, Next, Opening, Refusal, Restart, Start,
 };
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::warn;
-
-/// The delay before asking again if a peer reports that this node's id is in use. The previous
-/// process may have been killed a moment ago.
-const TAKEN_RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// The delay before asking again while another cluster is in the way.
-const OTHER_CLUSTER_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The result of a successful bootstrap.
 #[derive(Debug)]
 pub(super) struct Bootstrapped {
     /// The options, with the node's id [resolved](by_address::resolve).
     pub options: NodeOptions,
-    /// What the node does. It is never [`Decision::Stop`].
-    pub decision: Decision,
-    /// Decides again while the node runs.
-    pub fence: Fence,
-    /// Whether the directory may lack something that the node has promised.
-    pub is_unconfirmed: bool,
+    /// What the node has decided.
+    pub opening: Opening,
     /// The data directory and the recovered state.
     pub opened: Opened,
     /// Identifies this process in its hellos.
@@ -73,77 +60,83 @@ pub(super) struct Bootstrapped {
 ///
 /// # Errors
 /// The directory is unusable or belongs to another node or cluster, no `--join` address responds,
-/// or the node has decided to stop.
+/// or the node has decided to exit.
 pub(super) async fn bootstrap(
     options: &NodeOptions,
     tls: &Tls,
     standby: &mut Standby<'_>,
-    previous: Option<&Exit>,
+    previous: Option<&Previous>,
+    clock: Clock,
 ) -> Result<Bootstrapped, NodeError> {
     let (dir, connect) = (&options.data_dir, &tls.connect_options());
-    let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
+    let runs_as_etcd = matches!(options.mode, BootstrapMode::ByAddress(_));
     let is_forced = matches!(&options.mode, BootstrapMode::ByAddress(it) if it.is_forced);
     replace::settle(dir)?;
-    if halt::read(dir)?.is_none() {
-        let may_force =
-            is_forced && !matches!(previous, Some(Exit::Corruption(_) | Exit::Stale { .. }));
-        rewrite(options, tls, standby, may_force).await?;
+    if !hold::read(dir)?.holds.stops() {
+        rewrite(options, tls, standby, is_forced && previous.is_none()).await?;
     }
     let inspected = recovery::inspect(dir)?.with_wal_dir(options.wal_dir.clone());
     inspected.check_cluster_version(options.cluster_version_max)?;
     inspected.check_commands()?;
+    let record = hold::read(dir)?;
     let labels = Labels::new(&options.profile.name, options.cluster_token.as_deref());
     let labels = labels.check(dir, &inspected)?;
-    // The peers may be restarting at the same moment, so it would take long to ask them again.
-    let (options, mut answers) = match previous {
-        Some(Exit::Decided(resolved, answers)) => ((**resolved).clone(), Some(answers.clone())),
-        _ => (by_address::resolve(options, connect, &inspected).await?, None),
+    let options = &match previous {
+        Some(Previous { restart: Restart::Decided(_) | Restart::Empty(_), options }) => {
+            options.clone()
+        }
+        _ => by_address::resolve(options, connect, &inspected, &record.data_at).await?,
     };
-    let expected_cluster = match &options.mode {
-        BootstrapMode::Cluster(addresses) => Some(cluster_at(&options, addresses, &inspected)),
+    let listed = match &options.mode {
+        BootstrapMode::Cluster(addresses) => {
+            // Only a member that has joined later has an id outside the list of today's members.
+            let is_typo = !options.is_initial_member() && addresses.contains(&options.address);
+            if is_typo && inspected.cluster().is_none() {
+                return Err(NodeError::options(options.outside_of(addresses)));
+            }
+            Some(cluster_at(options, addresses, connect, (&inspected, &record)).await)
+        }
         BootstrapMode::Join(_) | BootstrapMode::ByAddress(_) => None,
     };
-    inspected.check_owner(options.id, expected_cluster)?;
-    let mut known = KnownCluster::discover(&options, connect, &inspected).await?;
+    inspected.check_owner(options.id, listed)?;
+    let mut known = KnownCluster::discover(options, connect, &inspected, listed).await?;
     inspected.check_owner(options.id, Some(known.cluster))?;
     known.members.retain(|(id, address)| *id != options.id && *address != options.address);
 
-    let mut start = Start::new(&options, inspected, &known, previous)?;
-    let deadline = Instant::now() + 2 * Settings::new(&options.timing).silence_timeout;
-    let (decision, answers) = loop {
-        // Some refusals need no answer, and no peer should hear of such a node.
-        let answers = match (answers.take(), decide(&start.flags, &start.directory, &[])) {
-            (Some(answers), _) => answers,
-            (None, Decision::Stop(_)) => Vec::new(),
-            (None, _) => start.ask(tls, &known).await,
-        };
-        match decide(&start.flags, &start.directory, &answers) {
-            Decision::Stop(Refusal::Unwelcome(Error::NodeTaken { .. }))
-                if Instant::now() < deadline =>
-            {
-                sleep(TAKEN_RETRY_DELAY).await;
+    let restart = previous.map(|previous| &previous.restart);
+    let found = Found::new(options, inspected, known.cluster, restart)?;
+    let flags = Flags {
+        is_directory_assumed: matches!(found.inspected.content, Content::Empty)
+            && options.has_default_data_dir
+            && !options.is_local(),
+        runs_as_etcd,
+        ..flags(options)
+    };
+    let may_create = flags.is_initial_member() && flags.bootstrap != Bootstrap::Forbidden;
+    let directory = Directory { record, ..found.directory()? };
+    let now = (&options.timing, clock.now());
+    let mut start = Start::new(flags, directory, standing(&found.inspected), restart, now);
+    let opening = loop {
+        match start.poll(clock.now()) {
+            Next::Ask { pause, obstacle } => {
+                if obstacle.is_some() {
+                    warn!("{}", messages::OTHER_CLUSTER);
+                }
+                sleep(pause).await;
+                let process = (&found.identity, StartId::new(start.count(), found.nonce));
+                start.on_answers(inquiry::ask(options, tls, process, &start, &known).await);
             }
-            // As in etcd, a cluster can be rebuilt in place, one member at a time.
-            Decision::Stop(refusal) if is_by_address && refusal::is_temporary(&refusal) => {
-                warn!("{}", refusal::waiting_message(&refusal));
-                sleep(OTHER_CLUSTER_RETRY_DELAY).await;
-            }
-            Decision::Stop(refusal) => return Err(start.refuse(&refusal)),
-            _ if startup::is_stale(&answers) => start.on_stale(false),
-            decision => break (decision, answers),
+            Next::Run(opening) => break *opening,
+            Next::Exit(refusal) => return Err(found.refuse(&refusal)),
         }
     };
-    check_join(&options, connect, &start.inspected).await?;
-    let is_fellow = |answer: &Answer| answer.announcement().is_some_and(|other| other.has_data);
-    if let (Content::Empty, true, Some(wal_dir), false) = (
-        &start.inspected.content,
-        start.flags.is_initial_member() && start.flags.bootstrap != Bootstrap::Forbidden,
-        &options.wal_dir,
-        answers.iter().any(is_fellow),
-    ) {
+    check_join(options, connect, &found.inspected, &opening.record).await?;
+    let is_new = matches!(found.inspected.content, Content::Empty)
+        && !matches!(opening.decision, Decision::Join(_));
+    if let Some(wal_dir) = options.wal_dir.as_ref().filter(|_| is_new && may_create) {
         wal_dir::check_unused(dir, wal_dir)?;
     }
-    let bootstrapped = start.open(decision, known)?;
+    let bootstrapped = found.open(opening, known)?;
     Marker::Forced.of(dir).set(is_forced)?;
     labels.record(dir);
     Ok(bootstrapped)
@@ -177,13 +170,11 @@ async fn rewrite(
     Ok(())
 }
 
-/// A node that has read its directory, and has yet to decide.
-struct Start<'a> {
+/// What a node has found in its directory.
+struct Found<'a> {
     options: &'a NodeOptions,
     inspected: Inspected,
-    flags: Flags,
-    directory: Directory,
-    /// The stored identity with this start counted, or a new incarnation.
+    /// The stored identity, or a new incarnation.
     identity: Identity,
     /// Tells this process from others with the same start count.
     nonce: u32,
@@ -192,160 +183,132 @@ struct Start<'a> {
     doubt: Option<Doubt>,
 }
 
-impl<'a> Start<'a> {
+impl<'a> Found<'a> {
     fn new(
         options: &'a NodeOptions,
         inspected: Inspected,
-        known: &KnownCluster,
-        previous: Option<&Exit>,
+        cluster: ClusterId,
+        restart: Option<&Restart>,
     ) -> Result<Self, NodeError> {
-        let (dir, cluster) = (&options.data_dir, known.cluster);
-        let (stored, corruption) = match (&inspected.content, previous) {
+        let (stored, corruption) = match (&inspected.content, restart) {
             (Content::Empty, _) => (None, None),
-            (Content::Corrupt { reason, .. }, _) | (_, Some(Exit::Corruption(reason))) => {
+            (Content::Corrupt { reason, .. }, _) | (_, Some(Restart::Corrupt(reason))) => {
                 (None, Some(reason.clone()))
             }
-            (Content::Intact(recovered), _) => (Some(recovered), None),
+            (Content::Intact(recovered), _) => (Some(recovered.identity.clone()), None),
         };
-        let flags = Flags {
-            is_directory_assumed: matches!(inspected.content, Content::Empty)
-                && options.has_default_data_dir
-                && !options.is_local(),
-            ..flags(options)
-        };
-        // The cluster of a sole initial member may have grown, but only its data could tell where.
-        let has_peers = match &options.mode {
-            BootstrapMode::Join(addresses) if addresses.is_empty() => !known.members.is_empty(),
-            _ => !(flags.is_initial_member() && flags.initial_members.len() == 1),
-        };
-        let doubt = stored.map_or(Ok(None), |_| confirmation::doubt(dir, &inspected))?;
-        let identity = match stored {
-            Some(recovered) => recovered.identity.clone().started(),
-            None => new_incarnation(options, cluster)?,
-        };
-        let directory = Directory {
-            cluster,
-            content: match corruption {
-                Some(_) => startup::Content::Corrupt { has_peers },
-                None => startup::Content::of(Position::before_start(&inspected).standing()),
-            },
+        let identity = stored.map_or_else(|| new_incarnation(options, cluster), Ok)?;
+        let doubt = hold::doubt(&options.data_dir, &inspected)?;
+        Ok(Self { options, inspected, identity, nonce: random()? as u32, corruption, doubt })
+    }
+
+    /// Describes the directory, except for its record.
+    fn directory(&self) -> Result<Directory, NodeError> {
+        let (dir, Identity { cluster, starts, origin, .. }) =
+            (&self.options.data_dir, &self.identity);
+        Ok(Directory {
+            cluster: *cluster,
+            starts: *starts,
+            is_corrupt: self.corruption.is_some(),
             // Release 0.4 recorded no place, and gave this origin to every empty initial member.
-            is_initial_member: identity.origin != Origin::Joined
-                && Marker::Place.of(dir).exists()?,
-            is_doubted: doubt.is_some(),
+            is_initial_member: *origin != Origin::Joined && Marker::Place.of(dir).exists()?,
+            is_doubted: self.doubt.is_some(),
             has_quarantined_data: quarantine::has_data(dir),
-            marker: halt::read(dir)?,
-            succession: succession::read(dir, cluster),
-            unfenced_from: halt::unfenced_from(dir)?,
-        };
-        let nonce = random()? as u32;
-        let mut start =
-            Self { options, inspected, flags, directory, identity, nonce, corruption, doubt };
-        if let Some(Exit::Stale { is_vouched_for }) = previous {
-            start.on_stale(*is_vouched_for);
+            succession: succession::read(dir, *cluster),
+            ..Directory::default()
+        })
+    }
+
+    fn refuse(&self, refusal: &Refusal) -> NodeError {
+        match (refusal, &self.corruption) {
+            (Refusal::SoleMemberCorrupt, Some(reason)) => self.inspected.sole_member_error(reason),
+            _ => messages::exit(self.options, refusal),
         }
-        Ok(start)
-    }
-
-    fn id(&self) -> StartId {
-        StartId::new(self.identity.starts, self.nonce)
-    }
-
-    async fn ask(&self, tls: &Tls, known: &KnownCluster) -> Vec<Answer> {
-        let fence = Fence::new(self.flags.clone(), self.directory.clone());
-        let own = fence.announcement(Position::before_start(&self.inspected).standing());
-        inquiry::ask(self.options, tls, (&self.identity, self.id()), &own, known).await
-    }
-
-    /// A peer has seen a later start. It accepts this process once that has a higher count.
-    fn on_stale(&mut self, is_vouched_for: bool) {
-        self.identity.starts = self.identity.starts.saturating_add(Process::STALE_STARTS);
-        if !is_vouched_for {
-            (self.doubt, self.directory.is_doubted) = (Some(Doubt::Stale), true);
-        }
-    }
-
-    fn refuse(self, refusal: &Refusal) -> NodeError {
-        if let (Refusal::SoleMemberCorrupt, Some(reason)) = (refusal, &self.corruption) {
-            return self.inspected.sole_member_error(reason);
-        }
-        drop(self.inspected);
-        refusal::execute(self.options, refusal)
     }
 
     /// Opens the directory for what the node has decided to do.
-    fn open(self, decision: Decision, known: KnownCluster) -> Result<Bootstrapped, NodeError> {
-        let start = self.id();
-        let Self { options, inspected, mut flags, mut directory, mut identity, .. } = self;
-        let (dir, path) = (&options.data_dir, options.data_dir.display());
-        let cluster = match decision {
-            Decision::Create => flags.new_cluster,
-            Decision::Join(cluster) => cluster,
-            _ => identity.cluster,
+    fn open(self, opening: Opening, known: KnownCluster) -> Result<Bootstrapped, NodeError> {
+        let mut warnings = Vec::from_iter(self.warning(&opening, &known));
+        let Self { options, inspected, mut identity, nonce, .. } = self;
+        let dir = &options.data_dir;
+        if opening.cluster != identity.cluster {
+            identity = new_incarnation(options, opening.cluster)?;
+        }
+        identity.starts = opening.starts;
+        match opening.decision {
+            Decision::Create => {
+                identity.origin = Origin::Bootstrapped(options.initial_members().to_vec());
+            }
+            Decision::Resume => {}
+            _ => identity.origin = Origin::Joined,
+        }
+        let opened = match (inspected.cluster(), opening.starts_over) {
+            (Some(_), false) => {
+                hold::write(dir, &opening.record)?;
+                inspected.open(identity)?
+            }
+            (None, _) if matches!(inspected.content, Content::Empty) => inspected.open(identity)?,
+            _ => inspected.quarantine_and_open(identity)?,
         };
-        let has_other_cluster = cluster != identity.cluster;
-        if has_other_cluster {
-            identity = new_incarnation(options, cluster)?;
-        }
-        let start = if has_other_cluster { StartId::new(1, self.nonce) } else { start };
-        if decision == Decision::Create {
-            identity.origin = Origin::Bootstrapped(flags.initial_members.clone());
-        } else if !matches!(decision, Decision::Resume { .. }) {
-            identity.origin = Origin::Joined;
-        }
-        let mut warnings = Vec::new();
-        let doubt = self.doubt.filter(|_| !has_other_cluster);
-        if let Some(doubt) = doubt {
-            // The repair of the log destroys the evidence, and so does the new place.
-            Marker::Unconfirmed.of(dir).set(true)?;
-            warnings.extend((!known.members.is_empty()).then(|| unconfirmed(options, doubt)));
-        }
-        let is_replaced = has_other_cluster && inspected.cluster().is_some();
-        let opened = if self.corruption.is_some() || is_replaced {
-            inspected.quarantine_and_open(identity)?
-        } else {
-            inspected.open(identity)?
-        };
-        if let Some(reason) = &self.corruption {
-            warnings.push(format!(
-                "data directory {path} is unusable: {reason}; its files are quarantined as \
-                 corrupt-*, and the node will catch up if the other members have a leader"
-            ));
-        } else if has_other_cluster && cluster != flags.new_cluster {
-            warnings.push(format!(
-                "data directory {path} is empty, and the other members were restored from a \
-                 backup; joining cluster {cluster} without a vote until the node has caught up"
-            ));
-        }
+        hold::write(dir, &opening.record)?;
+        place::record(dir, opened.identity.segment.max(1));
         warnings.extend(opened.repair.clone());
-        confirmation::record_place(dir, opened.identity.segment.max(1));
-        Marker::Unconfirmed.of(dir).set(doubt.is_some())?;
-        // A fence does not hold a node without data, and must not apply to the data that it gets.
-        halt::clear_fence(dir)?;
-
-        flags.is_directory_assumed = false;
-        directory = Directory {
-            cluster,
-            is_initial_member: decision == Decision::Create,
-            // The replica keeps the doubt from here on.
-            is_doubted: false,
-            has_quarantined_data: quarantine::has_data(dir),
-            marker: None,
-            succession: directory.succession.filter(|_| !has_other_cluster),
-            ..directory
-        };
         Ok(Bootstrapped {
             options: options.clone(),
-            decision,
-            fence: Fence::new(flags, directory),
-            is_unconfirmed: doubt.is_some(),
+            start: StartId::new(opening.starts, nonce),
+            opening,
             opened,
-            start,
             peers: known.members,
             addresses: known.addresses,
             warnings,
         })
     }
+
+    /// What the operator must know about the way in which the directory is opened.
+    fn warning(&self, opening: &Opening, known: &KnownCluster) -> Option<String> {
+        let (dir, cluster) = (&self.options.data_dir, opening.cluster);
+        let path = dir.display();
+        if let Some(reason) = &self.corruption {
+            return Some(format!(
+                "data directory {path} is unusable: {reason}; its files are quarantined as \
+                 corrupt-*, and the node will catch up if the other members have a leader"
+            ));
+        }
+        let listed = self.options.cluster_id(self.options.initial_members());
+        if opening.starts_over && cluster != listed && cluster.has_same_addresses(listed) {
+            return Some(format!(
+                "data directory {path} is empty, and the other members were restored from a \
+                 backup; joining cluster {cluster} without a vote until the node has caught up"
+            ));
+        }
+        let finding = match self.doubt {
+            _ if opening.starts > self.identity.starts + 1 => {
+                "is an old copy of a directory that has been used since"
+            }
+            Some(Doubt::Copied) => "was copied or moved",
+            Some(Doubt::CorruptRecord) => "has lost the last record of its log, which was corrupt",
+            None => "has not been confirmed since an earlier start",
+        };
+        let is_unconfirmed = opening.record.holds.contains(Hold::Unconfirmed);
+        (is_unconfirmed && !known.members.is_empty()).then(|| {
+            format!(
+                "data directory {} {finding}, so this node is unconfirmed; a leader confirms it at \
+                 once, and without one its vote counts only if all voters are up, or after \
+                 raft-cli recover vote",
+                shell::path(dir)
+            )
+        })
+    }
+}
+
+/// The standing of a node that has yet to start on the `inspected` directory.
+fn standing(inspected: &Inspected) -> Standing {
+    let mut standing = Standing { has_data: !inspected.has_no_log(), ..Standing::default() };
+    if let Content::Intact(recovered) = &inspected.content {
+        standing.configuration = recovered.configuration().cloned().unwrap_or_default();
+        standing.has_formed = recovered.has_formed();
+    }
+    standing
 }
 
 /// What the resolved `options` and `raft-kv init` have told the node.
@@ -366,27 +329,22 @@ pub(super) fn flags(options: &NodeOptions) -> Flags {
         bootstrap,
         is_directory_assumed: false,
         is_local: options.is_local(),
+        runs_as_etcd: false,
     }
 }
 
-fn new_incarnation(options: &NodeOptions, cluster: ClusterId) -> Result<Identity, NodeError> {
+/// The identity of an incarnation that has yet to start.
+pub(super) fn new_incarnation(
+    options: &NodeOptions,
+    cluster: ClusterId,
+) -> Result<Identity, NodeError> {
     Ok(Identity {
         cluster,
         node: options.id,
         incarnation: Incarnation(random()?.max(1)),
         salt: random()? as u32,
-        starts: 1,
+        starts: 0,
         segment: 0,
         origin: Origin::Joined,
     })
-}
-
-fn unconfirmed(options: &NodeOptions, doubt: Doubt) -> String {
-    format!(
-        "data directory {0} {1}, so this node is unconfirmed; a leader confirms it at once, and \
-         without one its vote counts only if all voters are up, or after raft-kv confirm \
-         --data-dir {0}",
-        shell::path(&options.data_dir),
-        doubt.describe()
-    )
 }

@@ -41,6 +41,7 @@ pub(super) async fn resolve(
     options: &NodeOptions,
     connect: &ConnectOptions,
     inspected: &Inspected,
+    data_at: &BTreeSet<String>,
 ) -> Result<NodeOptions, NodeError> {
     let BootstrapMode::ByAddress(InitialCluster { addresses, is_new, is_address_given, .. }) =
         &options.mode
@@ -52,7 +53,8 @@ pub(super) async fn resolve(
     let alias =
         if addresses.contains(given) { None } else { same_endpoint(given, addresses).await };
     let own = alias.unwrap_or(given);
-    let others: Vec<&String> = addresses.iter().filter(|address| *address != own).collect();
+    let others = addresses.iter().chain(data_at.iter().filter(|it| !addresses.contains(it)));
+    let others = Vec::from_iter(others.filter(|address| *address != own));
     let mut address = own.clone();
     let (id, mode) = match &inspected.content {
         Content::Intact(recovered) if !inspected.has_no_log() => {
@@ -77,7 +79,17 @@ pub(super) async fn resolve(
             find_later_member(options, NodeId(id), own, addresses, connect).await.unwrap_or(initial)
         }
         _ => {
-            let (member, mode) = find_member([given, own], &others, connect).await?;
+            let found = find_member([given, own], &others, connect).await;
+            let (member, mode) = found.map_err(|mut error| {
+                if let Content::Corrupt { reason, .. } = &inspected.content {
+                    let dir = options.data_dir.display();
+                    error.message = format!(
+                        "data directory {dir} is corrupt ({reason}), and {}",
+                        error.message
+                    );
+                }
+                error
+            })?;
             address = member.address;
             (member.id, mode)
         }
@@ -124,7 +136,7 @@ async fn find_later_member(
 /// Orders the answers of several nodes. One without a leader may be left over from the cluster that
 /// a restore has replaced, and its indexes then say nothing.
 fn authority(status: &Status) -> impl Ord + use<> {
-    (status.leader.is_some(), status.commit_index, status.last_index)
+    (status.leader.is_some(), status.hold().is_none(), status.commit_index, status.last_index)
 }
 
 /// Asks the `others` for the member at either address. The most recent configuration decides.
@@ -163,7 +175,7 @@ pub(super) async fn announce_readiness(view: Arc<ReplicaView>) {
 }
 
 /// Resolves once the cluster has removed this node. Its id is never used again, so it must stop.
-pub(super) async fn removed(settings: &Settings, view: &ReplicaView, inbox: &Inbox) -> NodeError {
+pub(super) async fn removed(settings: &Settings, view: &ReplicaView, inbox: &Inbox) {
     loop {
         sleep(REMOVAL_POLL_INTERVAL).await;
         if view.leader().is_some() {
@@ -182,18 +194,15 @@ pub(super) async fn removed(settings: &Settings, view: &ReplicaView, inbox: &Inb
         if responses
             .any(|(it, of)| it.cluster == settings.identity.cluster && has_removed(&of, &own))
         {
-            return NodeError::identity(
-                "the member has been permanently removed from the cluster; to add it again, \
-                 delete its data directory and run etcdctl member add"
-                    .to_owned(),
-            );
+            return;
         }
     }
 }
 
 /// Whether the committed configuration of `other` has dropped the node of `own`.
 fn has_removed(other: &Status, own: &Status) -> bool {
-    other.configuration_index <= other.commit_index
+    other.hold().is_none()
+        && other.configuration_index <= other.commit_index
         && other.commit_index >= own.commit_index
         && other.configuration.highest_id >= own.node
         && !other.configuration.members.contains_key(&own.node)

@@ -9,8 +9,9 @@ use raft_kv_consensus::{Configuration, Member};
 use raft_kv_disk::error::NodeError;
 use raft_kv_disk::startup::recovery::{Content, Inspected};
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::id::{ClusterId, NodeId};
+use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_protocol::wire::Welcome;
+use raft_kv_replica::lifecycle::Record;
 use std::time::Duration;
 
 /// The timeout for each `--join` address when discovering the cluster.
@@ -29,6 +30,7 @@ pub(super) async fn check_join(
     options: &NodeOptions,
     connect: &ConnectOptions,
     inspected: &Inspected,
+    record: &Record,
 ) -> Result<(), NodeError> {
     let (Content::Intact(recovered), BootstrapMode::Join(addresses)) =
         (&inspected.content, &options.mode)
@@ -42,7 +44,7 @@ pub(super) async fn check_join(
     }
     // This node may be the first of its cluster to have been restored.
     let is_related = responding.iter().any(|other| other.has_same_addresses(identity.cluster));
-    if is_related && !inspected.has_no_log() {
+    if (is_related && !inspected.has_no_log()) || !record.data_at.is_empty() {
         return Ok(());
     }
     inspected.check_owner(options.id, responding.first().copied())
@@ -50,11 +52,12 @@ pub(super) async fn check_join(
 
 impl KnownCluster {
     /// Takes the members from the data directory if it is intact, and otherwise from the flags or
-    /// from a `--join` address.
+    /// from a `--join` address. `listed` is the [cluster that `--cluster` names](cluster_at).
     pub(super) async fn discover(
         options: &NodeOptions,
         connect: &ConnectOptions,
         inspected: &Inspected,
+        listed: Option<ClusterId>,
     ) -> Result<Self, NodeError> {
         if let Content::Intact(recovered) = &inspected.content {
             let cluster = recovered.identity.cluster;
@@ -81,7 +84,7 @@ impl KnownCluster {
         }
         match &options.mode {
             BootstrapMode::Cluster(addresses) => Ok(Self {
-                cluster: cluster_at(options, addresses, inspected),
+                cluster: listed.expect("the options have a list"),
                 members: (1..).map(NodeId).zip(addresses.iter().cloned()).collect(),
                 addresses: addresses.clone(),
             }),
@@ -98,22 +101,45 @@ impl KnownCluster {
     }
 }
 
-/// The cluster that `--cluster` names: the directory's, if that was bootstrapped or restored at
-/// `addresses`, and otherwise a new one.
-pub(super) fn cluster_at(
+/// The cluster that `--cluster` names: the directory's, if `addresses` are those of its initial or
+/// of its present members, and otherwise a new one.
+pub(super) async fn cluster_at(
     options: &NodeOptions,
     addresses: &[String],
-    inspected: &Inspected,
+    connect: &ConnectOptions,
+    (inspected, record): (&Inspected, &Record),
 ) -> ClusterId {
     let new = options.cluster_id(addresses);
-    inspected.cluster().filter(|own| own.has_same_addresses(new)).unwrap_or(new)
+    let Some(own) = inspected.cluster() else { return new };
+    let configuration = match &inspected.content {
+        Content::Intact(recovered) => recovered.configuration(),
+        Content::Empty | Content::Corrupt { .. } => None,
+    };
+    let stored = configuration.and_then(|it| it.members.get(&options.id));
+    if own.has_same_addresses(new) {
+        return own;
+    } else if stored.is_some_and(|member| member.address != options.address) {
+        return new;
+    }
+    // The list may be newer than the log, or the log than the list.
+    let is_mostly_listed = configuration.is_some_and(|configuration| {
+        let shared = addresses.iter().filter(|it| configuration.member_at(it).is_some()).count();
+        2 * shared > addresses.len().max(configuration.members.len())
+    });
+    let is_listed = is_mostly_listed
+        || addresses.iter().any(|address| record.data_at.contains(address))
+        || cluster_ids(addresses, connect).await.contains(&own);
+    if is_listed { own } else { new }
 }
 
-/// The cluster ids of the nodes at `addresses` that respond within the probe timeout.
+/// The cluster ids of the nodes at `addresses` that respond in time, unless a hold has stopped
+/// them.
 async fn cluster_ids(addresses: &[String], connect: &ConnectOptions) -> Vec<ClusterId> {
     let welcomes =
         addresses.iter().map(|address| raft_kv_client::welcome(address, connect, PROBE_TIMEOUT));
-    join_all(welcomes).await.into_iter().flatten().map(|welcome| welcome.cluster).collect()
+    let welcomes = join_all(welcomes).await.into_iter().flatten();
+    let serving = welcomes.filter(|welcome| welcome.incarnation != Incarnation::UNKNOWN);
+    serving.map(|welcome| welcome.cluster).collect()
 }
 
 /// Fetches the cluster id and configuration from the first address that responds.
@@ -122,9 +148,11 @@ async fn fetch_configuration(
     connect: &ConnectOptions,
 ) -> Result<(ClusterId, Configuration), NodeError> {
     let mut reason = "no address is given".to_owned();
+    let held = |address: &str| format!("the node at {address} is held");
     let (mut mismatch, mut denial) = (None, None);
     for address in addresses {
         match raft_kv_client::status(address, connect, JOIN_TIMEOUT).await {
+            Ok((Welcome { incarnation: Incarnation::UNKNOWN, .. }, _)) => reason = held(address),
             Ok((welcome, status)) => return Ok((welcome.cluster, status.configuration)),
             Err(raft_kv_client::ClientError::Unreachable { reason: cause, .. }) => reason = cause,
             Err(raft_kv_client::ClientError::Api(error @ Error::VersionMismatch { .. })) => {
@@ -137,6 +165,7 @@ async fn fetch_configuration(
             // the leader that admits it.
             Err(raft_kv_client::ClientError::Api(Error::Auth { .. })) => {
                 match raft_kv_client::welcome(address, connect, JOIN_TIMEOUT).await {
+                    Ok(Welcome { incarnation: Incarnation::UNKNOWN, .. }) => reason = held(address),
                     Ok(Welcome { cluster, node: id, incarnation, .. }) => {
                         let member = Member { id, address: address.clone(), incarnation };
                         let mut configuration = Configuration::default();

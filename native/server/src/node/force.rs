@@ -1,9 +1,9 @@
 //! etcd's `--force-new-cluster`: a survivor of a lost quorum becomes a cluster of its own.
 //!
 //! The node exports its own directory and restores the result in its place. The new cluster has
-//! another ID, and [stops](raft_kv_replica::fencing) the old members if they return. The revision
-//! is raised, because they may have had later ones. A directory that has both another name and
-//! another address is a copy instead, and stops nobody.
+//! another ID, and [fences](raft_kv_replica::lifecycle::Fence) the old members if they return. The
+//! revision is raised, because they may have had later ones. A directory that has both another name
+//! and another address is a copy instead, and stops nobody.
 //!
 //! The flag acts only at the first start that has it. If it stays in a unit file, it would
 //! otherwise split the cluster at the first restart after other members have been added.
@@ -112,6 +112,7 @@ async fn others_have_quorum(
     let responses = others.map(|it| raft_kv_client::status(&it.address, connect, JOIN_TIMEOUT));
     let mut alive: Vec<_> = join_all(responses).await.into_iter().flatten().collect();
     alive.retain(|(welcome, status)| welcome.cluster == cluster && status.last_index > Index(0));
+    alive.retain(|(_, status)| status.hold().is_none_or(|hold| !hold.stops()));
     let has_leader = alive.iter().any(|(_, it)| it.leader.is_some_and(|leader| leader != own));
     has_leader || configuration.has_quorum(|id| alive.iter().any(|(_, it)| it.node == id))
 }

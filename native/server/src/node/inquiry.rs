@@ -8,29 +8,27 @@ use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
 use raft_kv_disk::identity::Identity;
-use raft_kv_protocol::announcement::Announcement;
 use raft_kv_protocol::id::StartId;
 use raft_kv_protocol::wire::{Hello, VERSION};
-use raft_kv_replica::startup::Answer;
-use std::collections::BTreeSet;
+use raft_kv_replica::lifecycle::{Answer, Start};
 use std::io::ErrorKind;
 use tokio::time::timeout;
 
-/// Sends the hello of this process to the `known` members, and its `own` announcement to all nodes
+/// Sends the hello of this process to the `known` members, and its announcement to all nodes
 /// that may have a say. Those that are silent give no answer.
 pub(super) async fn ask(
     options: &NodeOptions,
     tls: &Tls,
-    (identity, start): (&Identity, StartId),
-    own: &Announcement,
+    (identity, id): (&Identity, StartId),
+    start: &Start,
     known: &KnownCluster,
 ) -> Vec<Answer> {
-    let peer = Some(introduction(identity, start, &options.address, options.cluster_version_max));
+    let peer = Some(introduction(identity, id, &options.address, options.cluster_version_max));
     let hello = Hello { version: VERSION, cluster: Some(identity.cluster), peer };
-    let mut addresses = BTreeSet::from_iter(known.addresses.iter().chain(options.join_addresses()));
-    addresses.extend(own.awaited_sources());
+    let (own, mut addresses) = (&start.announcement(), start.addresses());
+    addresses.extend(known.addresses.iter().chain(options.join_addresses()).cloned());
     addresses.remove(&options.address);
-    let exchanges = addresses.into_iter().map(async |address| {
+    let exchanges = addresses.iter().map(async |address| {
         let response = timeout(PROBE_TIMEOUT, exchange(address, tls, own)).await.ok()??;
         let announcement = Box::new(response.announcement);
         let called = Some(address.clone());

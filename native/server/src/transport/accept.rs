@@ -64,12 +64,12 @@ pub(crate) async fn serve_peer(
         if let Some(cluster) =
             other.filter(|_| dialed.eq_ignore_ascii_case(&transport.settings.options.address))
         {
-            transport.rejected_cluster.send_replace(cluster);
+            transport.life.report_contact(|fence| fence.on_dialed(cluster));
         }
         websocket::close_with_error(socket, Encoding::Binary, error).await;
         let Some(peer) = claimed.filter(|_| other.is_some()) else { return };
         if is_peer_at(&transport, &peer.address, certificate.as_ref()).await {
-            transport.fencing.report(|fence| fence.on_mismatch(&peer.address));
+            transport.life.report_contact(|fence| fence.on_mismatch(&peer.address));
         }
     }
 }

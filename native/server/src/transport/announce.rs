@@ -1,4 +1,4 @@
-//! Runs the core's [`Fence`] on real sockets.
+//! Runs the core's [`Fence`](raft_kv_replica::lifecycle::Fence) on real sockets.
 //!
 //! An exchange has a connection of its own, because nodes of different clusters get no link. The
 //! caller sends its announcement, and the other side responds with its own.
@@ -31,18 +31,17 @@ pub(crate) struct Response {
 
 /// Makes the calls that the fence asks for. Never returns.
 pub(crate) async fn run_rounds(transport: Arc<Transport>) {
-    let fencing = &transport.fencing;
+    let life = &transport.life;
     loop {
-        let pause = fencing.lock().pause();
+        let pause = life.lock().fence.pause();
         let Some(pause) = pause else {
-            fencing.reported.notified().await;
+            life.contacted.notified().await;
             continue;
         };
-        if let Some(position) = transport.inbox.position().await {
-            let addresses = fencing.lock().begin_round(position.standing());
-            fencing.publish(&position);
-            let own = fencing.announcement(&position);
-            join_all(addresses.iter().map(|address| call(&transport, address, &own))).await;
+        if let Some(standing) = transport.inbox.standing().await {
+            let round = life.lock().fence.begin_round(&standing);
+            life.changed.notify_one();
+            join_all(round.iter().map(|(address, own)| call(&transport, address, own))).await;
         }
         sleep(pause).await;
     }
@@ -51,10 +50,10 @@ pub(crate) async fn run_rounds(transport: Arc<Transport>) {
 async fn call(transport: &Transport, address: &str, own: &Announcement) {
     let Some(response) = exchange(address, &transport.settings.tls, own).await else { return };
     // A node may have the rights of a peer only in the certificate with which it dials.
-    if (response.is_from_peer || transport.fencing.has_heard(&response.announcement))
-        && let Some(position) = transport.inbox.position().await
+    if (response.is_from_peer || transport.life.has_heard(&response.announcement))
+        && let Some(standing) = transport.inbox.standing().await
     {
-        transport.fencing.receive(&position, response.announcement, Some(address));
+        transport.life.receive(&standing, response.announcement, Some(address));
     }
 }
 
@@ -79,19 +78,19 @@ pub(crate) async fn exchange(address: &str, tls: &Tls, own: &Announcement) -> Op
 /// Responds to the announcement with which a connection has begun.
 ///
 /// The response goes even to a node that this one cannot authenticate, since that node may be an
-/// old member that has to stop. It reveals no more than the status, which the caller may read too.
+/// old member that must be held. It reveals no more than the status, which the caller may read too.
 pub(super) async fn respond(
     transport: &Transport,
     mut socket: Socket,
     other: Announcement,
     certificate: Option<RemoteCertificate>,
 ) {
-    let Some(position) = transport.inbox.position().await else { return };
-    let response = frame(transport.fencing.announcement(&position));
+    let Some(standing) = transport.inbox.standing().await else { return };
+    let response = frame(transport.life.lock().fence.response(&standing, &other));
     let sending = socket.send(websocket::encode(&response, Encoding::Binary));
     let _ = websocket::with_send_timeout(HANDSHAKE_TIMEOUT, sending).await;
     if is_peer_at(transport, &other.address, certificate.as_ref()).await {
-        transport.fencing.receive(&position, other, None);
+        transport.life.receive(&standing, other, None);
     }
 }
 

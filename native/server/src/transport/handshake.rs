@@ -3,10 +3,12 @@
 
 use crate::transport::Transport;
 use futures_util::SinkExt;
+use raft_kv_consensus::Hold;
 use raft_kv_disk::identity::Identity;
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::error::Error;
+use raft_kv_protocol::id::Incarnation;
 use raft_kv_protocol::id::StartId;
 use raft_kv_protocol::request::{Reply, Request};
 use raft_kv_protocol::wire::{Frame, Hello, PeerId, VERSION, Welcome, negotiate};
@@ -101,11 +103,16 @@ impl Transport {
             Ok(_) => return Err(ConnectionError::Protocol(Error::OutcomeUnknown)),
             Err(error) => return Err(ConnectionError::Protocol(error)),
         };
+        let is_stopped = status.hold().is_some_and(Hold::stops);
         let welcome = Welcome {
             version,
             cluster: self.settings.identity.cluster,
             node: self.settings.identity.node,
-            incarnation: self.settings.identity.incarnation,
+            incarnation: if is_stopped {
+                Incarnation::UNKNOWN
+            } else {
+                self.settings.identity.incarnation
+            },
             term: status.term,
             leader: status.leader,
             commit_index: self.view.known_commit().max(status.commit_index),

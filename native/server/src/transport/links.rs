@@ -5,10 +5,10 @@
 //! lock is uncontended.
 
 use crate::inbox::{Inbound, Inbox};
+use crate::life::Life;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::transport::dial;
-use crate::transport::fencing::Fencing;
 use crate::transport::handshake::introduction;
 use crate::transport::proofs::Proofs;
 use crate::transport::readiness::Readiness;
@@ -23,13 +23,14 @@ use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::time::Instant;
 use raft_kv_protocol::wire::PeerId;
 use raft_kv_replica::Input;
+use raft_kv_replica::lifecycle::Event;
 use raft_kv_replica::link::{self, ConnectionId, Failure, Links, Output, PeerFrame};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
-use tokio::sync::{Notify, SetOnce, oneshot, watch};
+use tokio::sync::{Notify, oneshot};
 use tokio::task::yield_now;
 use tokio_tungstenite::tungstenite::{self, Message};
 use tracing::{info, warn};
@@ -61,14 +62,12 @@ impl Transport {
             clock,
             changed: Notify::new(),
             resolver: Resolver::default(),
-            fencing: Fencing::new(settings.fence.clone()),
+            life: Life::new(settings.running.clone()),
             proofs: Proofs::default(),
             settings,
             view,
             inbox,
             metrics,
-            stale_directory: SetOnce::new(),
-            rejected_cluster: watch::Sender::default(),
         }
     }
 
@@ -125,7 +124,7 @@ impl Transport {
                 }
                 Output::Unlinked(node, failure) => self.report_failure(node, failure),
                 Output::RoundTrip(node, time) => self.metrics.peers.on_round_trip(node, time),
-                Output::StaleDirectory => _ = self.stale_directory.set(()),
+                Output::StaleDirectory(peer) => self.life.report(Event::OlderCopy(peer)),
             }
         }
         links.ready().for_each(|id| {
@@ -147,7 +146,7 @@ impl Transport {
         }
         self.metrics.peers.on_linked(peer.node);
         self.view.recollection.send_if_modified(|known| known.on_linked(peer.node, peer.process()));
-        self.fencing.report(|fence| fence.on_linked(&peer.address));
+        self.life.report_contact(|fence| fence.on_linked(peer.node, &peer.address));
     }
 
     /// Logs each outage once, rather than every failed dial.
@@ -155,7 +154,7 @@ impl Transport {
         if matches!(failure, Failure::Rejected(Error::ClusterMismatch { .. }))
             && let Some(address) = self.resolver.address_of(node)
         {
-            self.fencing.report(|fence| fence.on_mismatch(&address));
+            self.life.report_contact(|fence| fence.on_mismatch(&address));
         }
         if self.metrics.peers.on_unlinked(node, &failure) {
             let address = self.resolver.address_of(node);

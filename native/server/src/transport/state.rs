@@ -1,21 +1,20 @@
 //! What the tasks of the transport share.
 
 use crate::inbox::{Inbound, Inbox};
+use crate::life::Life;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
-use crate::transport::fencing::Fencing;
 use crate::transport::proofs::Proofs;
 use crate::transport::resolver::Resolver;
 use crate::view::ReplicaView;
 use raft_kv_net::clock::Clock;
 use raft_kv_net::websocket::{self};
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::id::ClusterId;
 use raft_kv_replica::link::{ConnectionId, Links, PACKET_BYTES_MAX};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
-use tokio::sync::{Notify, SetOnce, oneshot, watch};
+use tokio::sync::{Notify, oneshot};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
 /// The size of a connection's read buffer. It is zeroed before every read.
@@ -34,17 +33,12 @@ pub(crate) struct Transport {
     /// Notified when there are inputs for the driver, or the deadline may have moved up.
     pub(super) changed: Notify,
     pub(crate) resolver: Resolver,
-    pub(crate) fencing: Fencing,
+    pub(crate) life: Life,
     pub(super) proofs: Proofs,
     pub(super) settings: Arc<Settings>,
     pub(super) view: Arc<ReplicaView>,
     pub(super) inbox: Inbox,
     pub(super) metrics: Arc<Metrics>,
-    /// Set if a member knows a later start of this node, so that its data directory is an older
-    /// copy.
-    pub(crate) stale_directory: SetOnce<()>,
-    /// The last other cluster that has dialed this node's address, even without a proof of that.
-    pub(crate) rejected_cluster: watch::Sender<ClusterId>,
 }
 
 #[derive(Debug)]

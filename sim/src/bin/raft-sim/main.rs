@@ -1,6 +1,7 @@
 //! The simulator's command line. Runs one seed with its trace, or many seeds on all cores, and
 //! shrinks a failing run.
 
+mod acts;
 mod batch;
 
 use crate::batch::{Batch, Until, quietly};
@@ -22,6 +23,8 @@ recovery also restore clusters after disasters, and let the old machines return.
   --json          with --seed or --replay: print status reports as JSON lines, for the web page
   --standalone    with --seed: print the requests and responses of its standalone run
   --disasters     with --seed: print the events of its run with disasters
+  --acts COUNT    play every sequence of up to this many acts of an operator, on all cores; with
+                  --trace, print the events of the first that fails
   --seeds COUNT   run this many seeds on all cores
   --minutes M     run seeds on all cores for this long
   --seed-from N   the first seed of a batch (default: 0)
@@ -51,6 +54,7 @@ struct Args {
     scenario: Option<Scenario>,
     trace: bool,
     json: bool,
+    acts: Option<u64>,
     seeds: Option<u64>,
     minutes: Option<u64>,
     seed_from: u64,
@@ -75,6 +79,9 @@ fn main() -> ExitCode {
     if args.help {
         print!("{HELP}");
         return ExitCode::SUCCESS;
+    }
+    if let Some(depth) = args.acts {
+        return acts::search(depth as usize, args.trace);
     }
     let many = args.seeds.map(Until::Seeds).or(args.minutes.map(Until::Minutes));
     let scenario_for = if args.beyond {
@@ -126,6 +133,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
             "--replay" => {
                 args.scenario = Some(value()?.parse().map_err(|error| format!("{error}"))?);
             }
+            "--acts" => args.acts = Some(number(value()?)?),
             "--seeds" => args.seeds = Some(number(value()?)?),
             "--minutes" => args.minutes = Some(number(value()?)?),
             "--seed-from" => args.seed_from = number(value()?)?,

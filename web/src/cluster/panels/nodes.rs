@@ -69,7 +69,7 @@ fn remark(member: &Member) -> Option<&'static str> {
         Fault::Foreign => "another cluster",
         Fault::DiskFull => "disk full",
         Fault::DiskHung => "disk hung",
-        Fault::Diverged => "diverged",
+        Fault::Held(_) => "held",
         Fault::NotReady(NotReady::CatchingUp) => "catching up",
         Fault::NotReady(_) | Fault::ApplyStalled => "not ready",
         Fault::Unknown => "health unknown",

@@ -139,7 +139,8 @@ mod tests {
     #[test]
     fn every_link_in_the_runbook_and_in_the_advice_leads_to_a_section_without_markdown() {
         let all = Vec::from_iter(RUNBOOK.iter().flat_map(|page| section(page.path).unwrap()));
-        let topics = ["lost-quorum", "lost-writes", "two-clusters", "a-node-is-unconfirmed"];
+        let topics =
+            ["recover", "lost-quorum", "lost-writes", "two-clusters", "a-node-is-unconfirmed"];
         let advice = topics.map(|topic| advice(&format!("see {REFERENCE}{topic}.")));
         assert!(advice.iter().all(|it| it.print().contains("href")));
         let html = String::from_iter(all.iter().chain(&advice).map(VNode::print));
@@ -148,7 +149,9 @@ mod tests {
             assert!(section(anchor).is_some_and(|blocks| blocks.len() > 1), "{anchor}");
         }
         let quorum = String::from_iter(section("lost-quorum").unwrap().iter().map(VNode::print));
-        assert!(quorum.contains("raft-kv export") && !quorum.contains("Migrate from etcd"));
+        assert!(
+            quorum.contains("raft-cli recover survivors") && !quorum.contains("Migrate from etcd")
+        );
         for markdown in ["**", "`", "](", "|-"] {
             assert!(!quorum.contains(markdown), "{markdown} is in {quorum}");
         }

@@ -200,7 +200,7 @@ fn follower_or_leader_that_differs_from_the_majority_stops_and_the_others_contin
         assert_eq!(cluster.verdict(bad), (Diverged, vec![bad]));
         assert_eq!(cluster.verdict(leader), (Verified, vec![bad]));
         assert_eq!(cluster.nodes[bad].status().not_ready, [NotReady::Diverged]);
-        assert_eq!(cluster.read_locally(bad), Err(Error::Diverged));
+        assert_eq!(cluster.read_locally(bad), Err(Error::Held));
         assert!(!cluster.nodes[bad].state.raft.inspect().can_campaign());
         cluster.submit(leader, request(set("good")));
         cluster.run(INTERVAL);

@@ -213,7 +213,7 @@ impl Backfill {
         }
         let (to, request) = self.waiting.remove(0);
         let refusal = match state.store.coverage(request) {
-            _ if state.raft.inspect().is_diverged() => Message::Absent(request),
+            _ if state.raft.inspect().is_stopped() => Message::Absent(request),
             _ if !state.has_complete_state() => Message::Later(request),
             Coverage::Absent => Message::Absent(request),
             Coverage::Present if !has_hung_read => {

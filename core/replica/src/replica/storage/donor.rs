@@ -25,7 +25,7 @@ impl Donor {
     /// receiver verifies each copy, so a node that is still replaying its log helps too.
     pub(in crate::replica) fn has_store(state: &State) -> bool {
         let raft = state.raft.inspect();
-        !raft.is_loading() && !raft.is_diverged() && state.store.revision() > Revision(1)
+        !raft.is_loading() && !raft.is_stopped() && state.store.revision() > Revision(1)
     }
 
     /// Queues a request.

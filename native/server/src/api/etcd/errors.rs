@@ -61,7 +61,7 @@ pub(super) fn status(error: Error) -> Status {
         Error::ResultOmitted { .. } => Status::resource_exhausted(error.to_string()),
         Error::Auth { reason } => auth(reason),
         // Clients retry this code at another endpoint, unlike the `DataLoss` of etcd's alarm.
-        Error::Diverged | Error::Unavailable | Error::CorruptValue | Error::LostChange { .. } => {
+        Error::Held | Error::Unavailable | Error::CorruptValue | Error::LostChange { .. } => {
             Status::unavailable(error.to_string())
         }
         Error::Refused { reason } => refusal(reason),

@@ -158,7 +158,7 @@ async fn serve(
     // An empty one has no such state.
     if path != "maintenance/status"
         && api.view.is_starting()
-        && api.inbox.position().await.is_some_and(|own| own.has_data)
+        && api.inbox.standing().await.is_some_and(|own| own.has_data)
     {
         api.view.has_started(api.inbox.timing().call_timeout()).await;
     }

@@ -57,7 +57,7 @@ pub(crate) fn rejection(error: &Error) -> HttpResponse {
         Error::TooLarge { .. } | Error::ResultOmitted { .. } => StatusCode::PAYLOAD_TOO_LARGE,
         Error::NoQuorum
         | Error::Incomplete
-        | Error::Diverged
+        | Error::Held
         | Error::CorruptValue
         | Error::LostChange { .. }
         | Error::Unavailable

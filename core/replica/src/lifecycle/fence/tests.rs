@@ -1,10 +1,8 @@
 use super::*;
-use crate::startup::{Bootstrap, Refusal};
-use raft_kv_consensus::{Configuration, Member};
-use raft_kv_protocol::announcement::{Intent, LastWrite};
-use raft_kv_protocol::id::{ClusterId, NodeId};
-
-const RESUME: Decision = Decision::Resume { is_unconfirmed: false };
+use crate::lifecycle::decision::{Decision, decide};
+use crate::lifecycle::directory::Bootstrap;
+use crate::lifecycle::evidence::weigh;
+use raft_kv_consensus::{Configuration, Hold, Member};
 
 /// A node of the tests. Machine `n` has the address `dbn:1`.
 #[derive(Clone)]
@@ -39,7 +37,7 @@ impl Node {
             cluster_incarnation: Incarnation(incarnation),
             ..Configuration::initial(&Vec::from_iter(members))
         };
-        let fence = Fence::new(flags, Directory { cluster, ..Directory::default() });
+        let fence = Fence::new(flags, Directory { cluster, ..Directory::default() }, true);
         Self { fence, configuration, has_data: true }
     }
 
@@ -63,16 +61,20 @@ impl Node {
         node
     }
 
-    fn with<T>(&mut self, call: impl FnOnce(&mut Fence, Standing<'_>) -> T) -> T {
-        let Self { fence, configuration, has_data } = self;
-        let has_formed = configuration.cluster_incarnation != Incarnation::UNKNOWN;
-        let (has_data, has_leader, last_write) = (*has_data, has_formed, LastWrite::default());
-        call(fence, Standing { configuration, has_formed, has_data, has_leader, last_write })
+    fn standing(&self) -> Standing {
+        let has_formed = self.configuration.cluster_incarnation != Incarnation::UNKNOWN;
+        let (configuration, has_data) = (self.configuration.clone(), self.has_data);
+        Standing {
+            configuration,
+            has_formed,
+            has_data,
+            has_leader: has_formed,
+            ..Default::default()
+        }
     }
 
-    fn hear(&mut self, other: &Self, called: Option<&str>) -> Option<Succession> {
-        let announcement = other.clone().with(|fence, standing| fence.announcement(standing));
-        self.with(|fence, standing| fence.receive(standing, announcement, called))
+    fn hear(&mut self, other: &Self, called: Option<&str>) {
+        self.fence.receive(&self.standing(), other.fence.announcement(&other.standing()), called);
     }
 
     fn call(&mut self, other: &mut Self) {
@@ -80,16 +82,22 @@ impl Node {
         self.hear(other, Some(&other.fence.flags.address));
     }
 
-    fn decision(&mut self) -> Decision {
-        self.with(|fence, standing| fence.decide(standing, &fence.answers()))
+    fn decision(&self) -> Decision {
+        decide(&self.fence.flags, &self.fence.directory, &self.standing(), &self.fence.answers())
+    }
+
+    fn hold(&self) -> Option<Hold> {
+        let mut directory = self.fence.directory.clone();
+        weigh(&self.fence.flags, &mut directory, &self.standing(), &self.fence.answers());
+        directory.record.hold_by_other()
     }
 
     fn round(&mut self) -> Vec<String> {
-        Vec::from_iter(self.with(Fence::begin_round))
+        self.fence.begin_round(&self.standing()).into_iter().map(|(address, _)| address).collect()
     }
 
-    fn relations(&mut self) -> Vec<Relation> {
-        let nodes = self.with(|fence, standing| fence.foreign_nodes(standing));
+    fn relations(&self) -> Vec<Relation> {
+        let nodes = self.fence.foreign_nodes(&self.standing());
         nodes.into_iter().map(|node| node.relation).collect()
     }
 }
@@ -120,8 +128,15 @@ fn replacement_keeps_calling_the_old_members_and_fences_them() {
         assert_eq!((new.round(), new.fence.pause()), (addresses(&[2]), Some(ROUND_INTERVAL)));
     }
     new.call(&mut old);
-    assert!(matches!(old.decision(), Decision::Stop(Refusal::Replaced(_))));
-    assert_eq!((new.decision(), new.relations()), (RESUME, vec![Relation::Source]));
+    assert_eq!(old.hold(), Some(Hold::Replaced));
+    assert_eq!((new.hold(), new.relations()), (None, vec![Relation::Source]));
+}
+
+#[test]
+fn replacement_calls_the_members_that_its_source_has_gained_since_the_backup() {
+    let mut new = Node::new(2, &[2], 1).restored(Intent::Replacement, &[7], 10);
+    new.call(&mut old());
+    assert_eq!(new.round(), addresses(&[1, 2, 3]));
 }
 
 #[test]
@@ -129,21 +144,17 @@ fn other_clusters_that_meet_report_each_other_and_neither_stops() {
     use Intent::{Copy, Replacement};
     use Relation::{Other, RivalReplacement, Source};
     let replacement = old().restored(Replacement, &[1], 10);
-    let mut unfenced = old();
-    let moved = old().restored(Replacement, &[7], 10);
-    unfenced.fence.directory.unfenced_from = Some(moved.fence.directory.cluster);
     let rivals = [RivalReplacement; 2];
     for (mut a, mut b, expected) in [
         (old().restored(Copy, &[7, 2], 10), old(), [Source, Relation::Copy]),
         (old().restored(Copy, &[7], 10), old(), [Source, Relation::Copy]),
-        (moved, unfenced, [Source, Relation::Replacement]),
         (replacement.clone(), old().restored(Replacement, &[2], 20), rivals),
         (replacement.restored(Replacement, &[1], 30), old(), [Other; 2]),
         (replacement, Node::new(2, &[1, 2, 3], 5), [Other; 2]),
         (Node::new(1, &[1, 2, 3], 5), old(), [Other; 2]),
     ] {
         a.call(&mut b);
-        assert_eq!([a.decision(), b.decision()], [RESUME; 2], "{expected:?}");
+        assert_eq!([a.hold(), b.hold()], [None; 2], "{expected:?}");
         assert_eq!([a.relations(), b.relations()], expected.map(|relation| vec![relation]));
     }
 }
@@ -153,7 +164,7 @@ fn unrelated_cluster_at_a_former_address_is_neither_stopped_nor_reported() {
     let mut unrelated = Node::new(2, &[2, 8, 9], 5);
     let mut new = old().restored(Intent::Replacement, &[1], 10);
     new.call(&mut unrelated);
-    assert_eq!(unrelated.decision(), RESUME);
+    assert_eq!(unrelated.hold(), None);
     assert_eq!([unrelated.relations(), new.relations()], [[]; 2]);
 }
 
@@ -174,7 +185,7 @@ fn two_clusters_with_one_id_keep_calling_each_other_and_fellows_do_not() {
 #[test]
 fn original_or_copy_calls_nobody_except_for_a_while_after_a_mismatch() {
     let mut original = old();
-    original.fence.on_linked(&address(1));
+    original.fence.on_linked(NodeId(1), &address(1));
     for mut node in [original, old().restored(Intent::Copy, &[7], 10)] {
         assert_eq!((node.round(), node.fence.pause()), (vec![], None));
         node.fence.on_mismatch(&address(9));
@@ -184,15 +195,16 @@ fn original_or_copy_calls_nobody_except_for_a_while_after_a_mismatch() {
 }
 
 #[test]
-fn later_member_learns_the_succession_once_and_only_from_a_fellow() {
+fn later_member_learns_the_succession_only_from_a_fellow() {
     let mut first = old().restored(Intent::Replacement, &[1, 4], 10);
     let mut later = old().restored(Intent::Replacement, &[1, 4], 10);
     (later.fence.flags.address, later.fence.directory.succession) = (address(4), None);
-    first.fence.on_linked(&address(4));
+    first.fence.on_linked(NodeId(4), &address(4));
     assert_eq!(first.round(), addresses(&[2, 3, 4]));
-    assert_eq!(later.hear(&old().restored(Intent::Replacement, &[1, 4], 20), None), None);
-    assert_eq!(later.hear(&first, None), first.fence.directory.succession);
-    assert_eq!(later.hear(&first, None), None);
+    later.hear(&old().restored(Intent::Replacement, &[1, 4], 20), None);
+    assert_eq!(later.fence.directory.succession, None);
+    later.hear(&first, None);
+    assert_eq!(later.fence.directory.succession, first.fence.directory.succession);
     assert_eq!(later.round(), addresses(&[2, 3]));
 }
 
@@ -218,7 +230,7 @@ fn empty_node_counts_only_current_answers_to_its_own_calls() {
 fn empty_node_finds_the_survivors_and_forgets_those_that_have_gone() {
     let (mut empty, mut survivor) = (Node::empty(2), old());
     survivor.fence.flags.address = address(4);
-    empty.fence.on_linked(&address(4));
+    empty.fence.on_linked(NodeId(4), &address(4));
     assert_eq!(empty.round(), addresses(&[1, 3, 4]));
     empty.call(&mut survivor);
     assert_eq!(empty.decision(), Decision::Join(survivor.fence.directory.cluster));
@@ -231,7 +243,7 @@ fn empty_node_finds_the_survivors_and_forgets_those_that_have_gone() {
 fn tracked_addresses_are_bounded() {
     let mut node = old();
     for machine in 10..200 {
-        node.fence.on_linked(&address(machine));
+        node.fence.on_linked(NodeId(machine), &address(machine));
         node.fence.on_mismatch(&address(machine));
         node.hear(&Node::new(machine, &[machine], machine), None);
     }

@@ -1,6 +1,7 @@
 use super::*;
-use Decision::{Create, Join, Stop, Wait};
-use raft_kv_protocol::announcement::Intent;
+use crate::lifecycle::directory::Record;
+use Decision::{Create, Join, Resume, Stop, Wait};
+use raft_kv_protocol::id::Incarnation;
 
 /// The cluster that the flags lead to, two restores at its addresses, and one at others.
 const NEW: ClusterId = ClusterId(1 << 32);
@@ -12,8 +13,6 @@ const ELSEWHERE: ClusterId = ClusterId(2 << 32);
 const SOURCE: Incarnation = Incarnation(10);
 const OTHER: Incarnation = Incarnation(20);
 
-const RESUME: Decision = Decision::Resume { is_unconfirmed: false };
-const UNCONFIRMED: Decision = Decision::Resume { is_unconfirmed: true };
 const STALE: Answer = Answer::Refused(Error::OlderCopy { node: NodeId(1) });
 
 fn address(node: u64) -> String {
@@ -36,12 +35,12 @@ fn blank() -> Directory {
     Directory { cluster: NEW, ..Directory::default() }
 }
 
-fn original() -> Directory {
-    Directory { content: Content::Intact { cluster: SOURCE, has_formed: true }, ..blank() }
+fn held(hold: Hold) -> Record {
+    Record { holds: vec![hold].into(), ..Record::default() }
 }
 
-fn succession(intent: Intent, source: Incarnation) -> Option<Succession> {
-    Some(Succession { intent, source, source_cluster: NEW, source_addresses: Vec::new() })
+fn with_data(answers: &[Answer]) -> Decision {
+    decide(&flags(3), &blank(), &Standing { has_data: true, ..Standing::default() }, answers)
 }
 
 fn empty(node: u64) -> Announcement {
@@ -78,9 +77,17 @@ fn check<const N: usize>(
     cases: [(Vec<Answer>, Decision); N],
 ) {
     for (mut answers, expected) in cases {
-        assert_eq!(decide(flags, directory, &answers), expected, "{answers:#?}");
+        assert_eq!(
+            decide(flags, directory, &Standing::default(), &answers),
+            expected,
+            "{answers:#?}"
+        );
         answers.reverse();
-        assert_eq!(decide(flags, directory, &answers), expected, "{answers:#?}");
+        assert_eq!(
+            decide(flags, directory, &Standing::default(), &answers),
+            expected,
+            "{answers:#?}"
+        );
     }
 }
 
@@ -146,10 +153,25 @@ fn only_init_creates_a_cluster_where_that_is_forbidden_or_data_is_known_to_have_
 #[test]
 fn founder_goes_on_after_a_crash_unless_its_directory_is_doubted() {
     let initial = Directory { is_initial_member: true, ..blank() };
-    let cases =
-        [(vec![], Create), (vec![said(idle(2, NEW))], Create), (vec![STALE], awaits(&[2, 3]))];
-    check(&flags(3), &initial, cases);
-    check(&flags(3), &Directory { is_doubted: true, ..initial }, [(vec![], awaits(&[2, 3]))]);
+    check(&flags(3), &initial, [(vec![], Create), (vec![said(idle(2, NEW))], Create)]);
+    let doubted = Directory { record: held(Hold::Unconfirmed), ..initial };
+    check(&flags(3), &doubted, [(vec![], awaits(&[2, 3]))]);
+}
+
+#[test]
+fn empty_node_joins_a_cluster_whose_present_members_are_its_list() {
+    let listed = |members: Vec<String>| {
+        let other = Announcement { members, ..working(2, ELSEWHERE) };
+        vec![said(other), Answer::Refused(mismatch(ELSEWHERE))]
+    };
+    let refused = || Stop(Refusal::OtherCluster(mismatch(ELSEWHERE)));
+    let (same, reordered) = (flags(3).initial_members, [2, 1, 3].map(address).to_vec());
+    let cases = [(listed(same.clone()), Join(ELSEWHERE)), (listed(reordered), refused())];
+    check(&flags(3), &blank(), cases);
+    // With etcd's flags, another ID means another token.
+    check(&Flags { runs_as_etcd: true, ..flags(3) }, &blank(), [(listed(same), refused())]);
+    let joined = Directory { cluster: ELSEWHERE, ..blank() };
+    check(&flags(3), &joined, [(vec![said(empty(2)), said(empty(3))], Join(ELSEWHERE))]);
 }
 
 #[test]
@@ -187,91 +209,32 @@ fn node_that_is_no_initial_member_never_creates_a_cluster() {
 fn empty_node_stops_in_an_assumed_directory_or_among_another_cluster_but_one_with_data_resumes() {
     let assumed = Flags { is_directory_assumed: true, ..flags(3) };
     check(&assumed, &blank(), [(vec![said(working(2, NEW))], Stop(Refusal::DirectoryAssumed))]);
-    check(&assumed, &original(), [(vec![], RESUME)]);
     for error in [mismatch(ELSEWHERE), Error::VersionMismatch { have: 6, want: 8 }] {
         let answers = || vec![Answer::Refused(error.clone())];
         check(&flags(3), &blank(), [(answers(), Stop(Refusal::OtherCluster(error.clone())))]);
-        check(&flags(3), &original(), [(answers(), RESUME)]);
+        assert_eq!(with_data(&answers()), Resume);
     }
 }
 
 #[test]
-fn node_with_data_needs_no_answer_and_keeps_its_data_when_it_is_doubted() {
-    check(&flags(3), &original(), [(vec![], RESUME), (vec![STALE], UNCONFIRMED)]);
-    check(&flags(3), &Directory { is_doubted: true, ..original() }, [(vec![], UNCONFIRMED)]);
-}
-
-#[test]
-fn corrupt_node_joins_again_unless_nobody_could_resync_it() {
-    for (has_peers, expected) in [(true, Join(RESTORED)), (false, Stop(Refusal::SoleMemberCorrupt))]
-    {
-        let content = Content::Corrupt { has_peers };
-        let directory = Directory { cluster: RESTORED, content, ..blank() };
-        check(&flags(1), &directory, [(vec![], expected)]);
+fn corrupt_node_joins_again_unless_nobody_could_resync_it_or_it_is_held() {
+    let corrupt = |record| Directory { cluster: RESTORED, is_corrupt: true, record, ..blank() };
+    for (size, record, expected) in [
+        (3, Record::default(), Join(RESTORED)),
+        (3, held(Hold::Unconfirmed), Join(RESTORED)),
+        (3, held(Hold::LostWrites), Stop(Refusal::HeldAndCorrupt(Hold::LostWrites))),
+        (1, Record::default(), Stop(Refusal::SoleMemberCorrupt)),
+    ] {
+        check(&flags(size), &corrupt(record), [(vec![], expected)]);
     }
 }
 
 #[test]
-fn marker_or_final_refusal_stops_a_node_except_for_the_fence_of_an_empty_one() {
-    for halt in [Halt::Fenced, Halt::Diverged, Halt::LostWrites] {
-        let (marker, stop) = (Some(halt), Stop(Refusal::Marked(halt)));
-        check(&flags(3), &Directory { marker, ..original() }, [(vec![], stop.clone())]);
-        let expected = if halt == Halt::Fenced { awaits(&[2, 3]) } else { stop };
-        check(&flags(3), &Directory { marker, ..blank() }, [(vec![], expected)]);
-    }
+fn node_with_data_needs_no_answer_and_exits_only_for_a_final_refusal() {
+    assert_eq!([with_data(&[]), with_data(&[STALE])], [Resume, Resume]);
     let reason = ConfChangeError::TooOld { node: NodeId(1), supported: 3, required: 4 };
     for error in [Error::NodeTaken { node: NodeId(1) }, Error::Refused { reason }] {
-        let answers = vec![STALE, Answer::Refused(error.clone())];
-        check(&flags(3), &original(), [(answers, Stop(Refusal::Unwelcome(error)))]);
+        let decision = with_data(&[STALE, Answer::Refused(error.clone())]);
+        assert_eq!(decision, Stop(Refusal::Unwelcome(error)));
     }
-}
-
-#[test]
-fn only_a_formed_and_working_replacement_of_this_very_cluster_fences_it() {
-    let restore = |intent, source| Announcement {
-        succession: succession(intent, source),
-        members: flags(3).initial_members,
-        ..working(2, RESTORED)
-    };
-    let replacement = || restore(Intent::Replacement, SOURCE);
-    let fenced = || Stop(Refusal::Replaced(replacement().into()));
-    let cases = [
-        (vec![said(replacement())], fenced()),
-        (vec![said(Announcement { has_leader: false, ..replacement() })], RESUME),
-        (vec![said(Announcement { incarnation: Incarnation::UNKNOWN, ..replacement() })], RESUME),
-        (vec![said(Announcement { succession: None, ..replacement() })], RESUME),
-        (vec![said(restore(Intent::Copy, SOURCE))], RESUME),
-        (vec![said(restore(Intent::Replacement, Incarnation(11)))], RESUME),
-    ];
-    check(&flags(3), &original(), cases);
-    for (cluster, expected) in [(RESTORED, RESUME), (RIVAL, fenced())] {
-        let unfenced = Directory { unfenced_from: Some(cluster), ..original() };
-        check(&flags(3), &unfenced, [(vec![said(replacement())], expected)]);
-    }
-    let content = Content::Intact { cluster: Incarnation::UNKNOWN, has_formed: false };
-    let of_unknown = restore(Intent::Replacement, Incarnation::UNKNOWN);
-    check(&flags(3), &Directory { content, ..blank() }, [(vec![said(of_unknown)], RESUME)]);
-}
-
-#[test]
-fn replacement_does_not_begin_while_its_source_has_a_leader() {
-    let restored = |intent, cluster| Directory {
-        cluster: RESTORED,
-        content: Content::Intact { cluster, has_formed: cluster != Incarnation::UNKNOWN },
-        succession: succession(intent, SOURCE),
-        ..blank()
-    };
-    let source = || said(working(2, NEW));
-    let refused = || Stop(Refusal::SourceHasLeader(working(2, NEW).into()));
-    let unformed = Announcement { incarnation: Incarnation::UNKNOWN, ..idle(3, RESTORED) };
-    let cases = [
-        (vec![source()], refused()),
-        (vec![source(), said(unformed)], refused()),
-        (vec![source(), said(idle(3, RESTORED))], RESUME),
-        (vec![said(idle(2, NEW))], RESUME),
-        (vec![said(working(2, ELSEWHERE))], RESUME),
-    ];
-    check(&flags(3), &restored(Intent::Replacement, Incarnation::UNKNOWN), cases);
-    check(&flags(3), &restored(Intent::Replacement, OTHER), [(vec![source()], RESUME)]);
-    check(&flags(3), &restored(Intent::Copy, Incarnation::UNKNOWN), [(vec![source()], RESUME)]);
 }
