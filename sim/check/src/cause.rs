@@ -40,6 +40,10 @@ causes! {
     "A node answers every request, and starts an election when it hears from no leader. Look for a \
      lock that is held during an RPC or a send on a channel, or that is not released on some path.";
 
+    NoTimeout, "no-timeout", "Figure 2, Followers", "leader-failure",
+    "A follower whose election timeout elapses starts an election. Reset the timer only for the \
+     current leader, a granted vote and your own election, and start it when you stop leading.";
+
     NoRetry, "no-retry", "Figure 2, Candidates", "split-vote",
     "A candidate whose election timeout elapses starts a new election. Keep the timer running in \
      that role too, and do not wait for replies before you look at it.";
@@ -63,6 +67,15 @@ causes! {
     NoHeartbeats, "no-heartbeats", "Figure 2, Leaders", "leader-failure",
     "Send AppendEntries to each peer right after the election, and repeat it during idle periods, \
      also without entries. The interval must be well below the election timeout.";
+
+    MatchTooHigh, "match-too-high", "Figure 2, Leaders", "log-replication",
+    "Set matchIndex from the request that succeeded. Your own log and snapshot may have moved on \
+     during the call, and nextIndex then skips entries that the follower lacks.";
+
+    NextIndexPastLog, "next-index", "Figure 2, State on leaders", "log-replication",
+    "nextIndex is at most the leader's last index plus 1. Compute it from the request that \
+     succeeded, as prevLogIndex plus its entries plus 1. Adding to it counts a repeated request \
+     twice.";
 
     NextIndexStuck, "next-index-stuck", "Figure 2, Leaders", "log-matching",
     "Send the entries from nextIndex on. After a success, move nextIndex past them. After a \

@@ -5,13 +5,15 @@
 //! changed log or a higher commit index needs a message that permits it.
 //!
 //! The rules of Figure 2 depend only on the node's own lines, so they blame the node that made the
-//! mistake. The properties of Figure 3 compare nodes, and catch what a sparse trace hides.
+//! mistake. Another node's log can only excuse a step, by showing that it was safe. The properties
+//! of Figure 3 compare nodes, and catch what a sparse trace hides.
 //!
 //! With threads, only `state` lines are in an exact order. A message may be logged as received
 //! before other work, and as sent long after it was built. Evidence therefore never expires within
 //! its term, and a send is compared with the node's history, and with its next state.
 
 mod apply;
+mod claims;
 mod durability;
 mod election;
 mod follower;
@@ -116,6 +118,7 @@ pub(crate) fn check(trace: &Trace, applied: &Applied) -> (Vec<Violation>, Vec<Sk
         is_delivered: durability::deliveries(trace),
         safety: safety::Safety::default(),
         proposals: service::Proposals::default(),
+        claims: claims::Claims::default(),
         states_trail: false,
         violations: Vec::new(),
     };
@@ -125,6 +128,9 @@ pub(crate) fn check(trace: &Trace, applied: &Applied) -> (Vec<Violation>, Vec<Sk
         let node = nodes.entry(step.node).or_default();
         node.now.id = step.node;
         checker.step(node, position);
+        if trace.given.log && matches!(step.event, Event::State(_) | Event::Send { .. }) {
+            credit_replica(&mut nodes, step.node);
+        }
     }
     // If states are logged after sends, the state that would explain these has been cut off.
     for node in nodes.values_mut().filter(|node| node.now.is_known) {
@@ -132,12 +138,26 @@ pub(crate) fn check(trace: &Trace, applied: &Applied) -> (Vec<Violation>, Vec<Sk
             checker.settle(node);
         }
     }
+    if let Some((step, breach)) = mem::take(&mut checker.claims).finish() {
+        checker.record(step, Err(breach));
+    }
     if let Some((step, verdict)) = checker.proposals.finish(trace) {
         checker.record(step, verdict);
     }
     checker.violations.sort_by_key(|violation| violation.step);
     let has_unclear_resets = nodes.values().any(|node| node.election.has_unclear_resets);
     (checker.violations, skipped::skipped(trace, has_unclear_resets))
+}
+
+/// Tells a follower's leader how much of its log that follower really has. A reply can say so in
+/// ways that a trace does not show. This only ever excuses the leader.
+fn credit_replica(nodes: &mut BTreeMap<NodeId, Node>, id: NodeId) {
+    let Node { now, follower, .. } = &nodes[&id];
+    let term = now.term;
+    let Some(leader) = follower.leader_of(term).filter(|_| now.is_known) else { return };
+    let Some(led) = nodes.get(&leader).filter(|it| it.now.leads(term)) else { return };
+    let index = led.now.log.shared_with(&now.log);
+    nodes.entry(leader).and_modify(|it| it.leader.credit(term, id, index));
 }
 
 /// Compares a reply with what its sender has said.
@@ -157,6 +177,7 @@ struct Checker<'a> {
     is_delivered: Vec<bool>,
     safety: safety::Safety,
     proposals: service::Proposals,
+    claims: claims::Claims,
     /// Whether any doubt was resolved by the following state.
     states_trail: bool,
     violations: Vec<Violation>,
@@ -203,7 +224,9 @@ impl Checker<'_> {
             }
             Event::Propose { id, command } => self.proposals.propose(step, *id, command.hash),
             Event::Timer => node.election.reset_timer(step),
-            Event::Membership | Event::Blocked => {}
+            // The state that would explain these is behind the lock.
+            Event::Blocked => node.doubts.clear(),
+            Event::Membership => {}
         }
     }
 
@@ -241,14 +264,16 @@ impl Checker<'_> {
             node.election.check_yield(now),
             node.election.check_timer(trace, now, &change),
             node.follower.check_snapshot(trace, now, &change),
-            node.follower.change(trace, now, &change),
+            node.follower.change(trace, now, &change, self.safety.inherited(now.term)),
             node.leader.check_match_index(trace, now, &change, &node.follower),
-            node.leader.check_next_index(trace, now, &change),
             node.leader.change(trace, now, &change, &node.follower, &mut node.promises),
             self.safety.check_leader(trace, now, step),
             self.safety.check_entries(trace, now, &change),
             self.safety.check_commits(trace, now, &change),
         ];
+        for (follower, index) in node.leader.overrated(now, state) {
+            self.claims.believe((now.term, follower, index));
+        }
         now.commit = now.commit.max(state.commit).max(now.log.base().index);
         if verdicts.iter().all(Result::is_ok) {
             node.follower.commit_limit = node.follower.commit_limit.max(now.commit);
@@ -288,6 +313,7 @@ impl Checker<'_> {
         for doubt in mem::take(&mut node.doubts) {
             let verdict = self.action(node, doubt);
             self.states_trail |= verdict.is_ok();
+            let verdict = self.claims.defer(self.trace, doubt.step, verdict);
             self.record(doubt.step, verdict);
         }
     }

@@ -34,6 +34,7 @@ mod describe;
 mod log;
 mod order;
 mod parse;
+mod places;
 mod report;
 mod rule;
 mod stall;

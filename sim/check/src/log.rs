@@ -100,6 +100,22 @@ impl Log {
         id.index < self.base.index || self.term_at(id.index) == Some(id.term)
     }
 
+    /// The last index up to which another log has this one's entries, or 0 if that is before the
+    /// snapshot's last. By Log Matching, a binary search finds it.
+    pub(crate) fn shared_with(&self, other: &Self) -> u64 {
+        let is_shared =
+            |index| self.term_at(index).is_some_and(|term| other.holds(EntryId { term, index }));
+        if !is_shared(self.base.index) {
+            return 0;
+        }
+        let (mut shared, mut unshared) = (self.base.index, self.last().index + 1);
+        while shared + 1 < unshared {
+            let middle = shared.midpoint(unshared);
+            if is_shared(middle) { shared = middle } else { unshared = middle }
+        }
+        shared
+    }
+
     /// Compares this log with a version that has `entries` from index `first` on, and is unchanged
     /// before. Returns `None` if that would leave a gap after `base`.
     pub(crate) fn diff(

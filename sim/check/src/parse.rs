@@ -7,7 +7,9 @@ mod slips;
 
 use crate::log::{EntryId, Log};
 use crate::order;
-use crate::trace::{Body, Event, Failure, Message, NodeId, Role, State, Step, Trace, Unread};
+use crate::trace::{
+    Body, Event, Failure, Message, NodeId, Role, State, Step, Trace, Unread, Variable,
+};
 use fields::{Fields, label, node_id, printable};
 use lines::Object;
 pub use lines::is_trace;
@@ -383,7 +385,7 @@ impl Parser {
         let position = self.sources.len();
         (position < SOURCES_MAX).then(|| {
             self.sources.insert(at.to_owned(), position as u32);
-            self.trace.sources.push(printable(at, 80));
+            self.trace.sources.push(printable(at, 200));
             position as u32
         })
     }
@@ -461,11 +463,16 @@ impl Parser {
         }
         node.has_state = true;
         self.has_entries |= node.commit > 0;
-        given.next_index |= !state.next_index.is_empty();
         given.vote |= vote.is_some();
         given.commit |= commit.is_some();
         given.log |= state.log.is_some();
         given.match_index |= !state.match_index.is_empty();
+        if let Some(places) = fields.object.get("written") {
+            for (variable, name) in Variable::NAMES {
+                let source = places[name].as_str().and_then(|at| self.source(at));
+                state.written.extend(source.map(|source| (variable, source)));
+            }
+        }
         Ok(state)
     }
 

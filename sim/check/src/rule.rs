@@ -99,11 +99,6 @@ rules! {
     "matchIndex starts at 0 after an election. Set it to prevLogIndex plus the number of entries \
      in the request that succeeded, and ignore replies from earlier terms.";
 
-    NextIndex, "next-index", "Figure 2, State on leaders", "log-replication",
-    "nextIndex is at most the leader's last index plus 1. Compute it from the request that \
-     succeeded, as prevLogIndex plus its entries plus 1. Adding to it counts a repeated request \
-     twice.";
-
     CommitMajority, "commit-majority", "Figure 2, Leaders", "log-replication",
     "Commit an entry only after a majority has acknowledged it in the current term.";
 

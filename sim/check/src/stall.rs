@@ -15,7 +15,9 @@
 
 mod candidates;
 mod findings;
+mod followers;
 mod heartbeats;
+mod indexes;
 mod liveness;
 mod replication;
 mod summary;
@@ -126,6 +128,8 @@ pub(crate) fn explain(
     let mut replication = replication::Replication::default();
     let mut liveness = liveness::Liveness::new(applied);
     let mut candidates = candidates::Candidates::default();
+    let mut followers = followers::Followers::default();
+    let mut indexes = indexes::Indexes::default();
     let mut nodes = Nodes::from_iter(trace.nodes.iter().map(|id| (*id, Node::default())));
     for (position, step) in trace.steps.iter().enumerate() {
         let node = nodes.entry(step.node).or_default();
@@ -144,6 +148,8 @@ pub(crate) fn explain(
         replication.observe(&moment, &mut findings);
         liveness.observe(&moment, &mut findings);
         candidates.observe(&moment, &mut findings);
+        followers.observe(&moment, &mut findings);
+        indexes.observe(&moment, &mut findings);
         summary.observe(&moment);
     }
     votes.finish(trace, &mut findings);

@@ -7,7 +7,7 @@ use crate::applied::Applied;
 use crate::parse::{ParseError, Reading};
 use crate::report::Report;
 use crate::trace::{Failure, Trace, Unread};
-use crate::{check, stall};
+use crate::{check, places, stall};
 use std::cmp::Reverse;
 use std::mem;
 
@@ -177,6 +177,7 @@ impl Run {
         } else if stall.is_some() && !trace.given.time {
             notes.push("With `time` in each line, gaps and delays would show too.".to_owned());
         }
+        places::assign(&mut trace, &mut violations, &remarks);
         Self { report: Report { violations, remarks, stall, skipped, notes }, trace }
     }
 

@@ -74,7 +74,6 @@ pub(crate) struct Given {
     pub commit: bool,
     pub commands: bool,
     pub match_index: bool,
-    pub next_index: bool,
     pub time: bool,
     pub crash: bool,
     pub restart: bool,
@@ -184,6 +183,35 @@ pub struct State {
     pub next_index: Vec<(NodeId, u64)>,
     /// The size of the snapshot on its disk, if the line has it.
     pub snapshot_bytes: Option<u64>,
+    /// Where variables were written, as positions in the trace's list of places.
+    pub(crate) written: Vec<(Variable, u32)>,
+}
+
+/// A part of a state that the program can write by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Variable {
+    Term,
+    Role,
+    Vote,
+    Log,
+    Commit,
+    MatchIndex,
+    NextIndex,
+    SnapshotBytes,
+}
+
+impl Variable {
+    /// Each variable, and its field in a `state`.
+    pub(crate) const NAMES: [(Self, &str); 8] = [
+        (Self::Term, "term"),
+        (Self::Role, "role"),
+        (Self::Vote, "votedFor"),
+        (Self::Log, "log"),
+        (Self::Commit, "commitIndex"),
+        (Self::MatchIndex, "matchIndex"),
+        (Self::NextIndex, "nextIndex"),
+        (Self::SnapshotBytes, "snapshotBytes"),
+    ];
 }
 
 /// A node's role (§5.1).

@@ -200,11 +200,72 @@ fn snapshot_moves_the_state_machine_forward_but_never_back() {
 }
 
 #[test]
-fn next_index_is_at_most_one_past_the_log() {
-    let script = r#"2 state 1 follower
-        1 state 1 leader "log":[1,1],"nextIndex":[9,3]
-        1 state 1 leader "nextIndex":[9,4]!"#;
-    assert_verdict(Some(Rule::NextIndex), script);
+fn leader_may_count_what_its_follower_really_has_in_its_term() {
+    let script = |term, log| {
+        format!(
+            r#"1 state 2 leader "log":[2,2],"matchIndex":[0,0]
+            2 state 2 follower "log":{log}
+            2 recv 1 AppendEntries {term} "prevLogIndex":1,"prevLogTerm":2
+            2 state 2 follower
+            1 recv 2 AppendEntriesReply 2 "success":true,"matchIndex":1
+            1 state 2 leader "matchIndex":[0,2],"commitIndex":2!"#
+        )
+    };
+    assert_verdict(None, &script(2, "[2,2]"));
+    assert_verdict(Some(Rule::MatchIndex), &script(2, "[2]"));
+    // The follower has not heard from this leader.
+    assert_verdict(Some(Rule::MatchIndex), &script(1, "[2,2]"));
+}
+
+#[test]
+fn follower_may_drop_old_entries_only_if_its_leader_lacks_them() {
+    let script = |leaders, own| {
+        format!(
+            r#"1 state 2 leader "log":{leaders}
+            2 state 2 follower "log":{own}
+            2 recv 1 AppendEntries 2 "prevLogIndex":1,"prevLogTerm":1
+            2 state 2 follower "log":[1]!"#
+        )
+    };
+    assert_verdict(None, &script("[1]", "[1,1]"));
+    assert_verdict(Some(Rule::Truncate), &script("[1,1]", "[1,1]"));
+    assert_verdict(Some(Rule::Truncate), &script("[1]", "[1,2]"));
+}
+
+#[test]
+fn false_success_is_a_violation_unless_the_leader_is_seen_to_ignore_it() {
+    let script = |before, after| {
+        format!(
+            r#"1 state 1 leader "log":[1]{before}
+            2 state 1 follower "log":[]
+            2 recv 1 AppendEntries 1 "prevLogIndex":1,"prevLogTerm":1
+            2 send 1 AppendEntriesReply 1 "success":true,"matchIndex":1!
+            1 recv 2 AppendEntriesReply 1 "success":true,"matchIndex":1
+            1 state 1 leader "commitIndex":0{after}"#
+        )
+    };
+    let [nothing, all] = [r#","matchIndex":[0,0]"#, r#","matchIndex":[0,1]"#];
+    assert_verdict(None, &script(nothing, nothing));
+    assert_verdict(Some(Rule::ConsistencyCheck), &script(nothing, all));
+    assert_verdict(Some(Rule::ConsistencyCheck), &script("", ""));
+}
+
+#[test]
+fn node_that_is_blocked_may_not_have_shown_its_commit_index() {
+    let script = r#"1 state 1 follower "commitIndex":0
+        1 apply "index":1!"#;
+    assert_verdict(Some(Rule::Apply), script);
+    assert_verdict(None, &format!("{script}\n1 blocked"));
+}
+
+#[test]
+fn violation_is_placed_where_its_variable_was_written() {
+    let suite = script::check(
+        r#"1 state 2 follower "log":[]
+        1 state 1 follower "at":"unlock","written":{"role":"stepDown","term":"restore"}"#,
+    );
+    let Run { trace, report } = &suite.runs[0];
+    assert_eq!(trace.source(report.violations[0].step), Some("restore"));
 }
 
 #[test]

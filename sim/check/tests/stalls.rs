@@ -69,6 +69,11 @@ impl Cluster {
         self.add("1 state 2 leader");
     }
 
+    /// The remarks on a run whose result is unknown.
+    fn causes(&self) -> Vec<Cause> {
+        script::check(&self.script).runs[0].report.remarks.iter().map(|it| it.cause).collect()
+    }
+
     /// Repeats something at the interval of heartbeats.
     fn repeat(&mut self, times: usize, round: impl Fn(&mut Self)) {
         for _ in 0..times {
@@ -455,4 +460,69 @@ fn summary_says_when_every_node_has_applied_everything() {
         }
         assert_eq!(cluster.assert_cause(FAIL, None).contains("applied the whole log"), is_said);
     }
+}
+
+#[test]
+fn follower_that_only_refuses_must_time_out() {
+    let causes = |term_step: u64, is_granted| {
+        let mut cluster = Cluster::new(true);
+        for round in 0..60 {
+            cluster.wait(100);
+            let term = 2 + round * term_step;
+            cluster.add(&format!(r#"2 recv 3 RequestVote {term} "lastLogIndex":0"#));
+            cluster.add(&format!("2 state {term} follower"));
+            cluster.add(&format!(r#"2 send 3 RequestVoteReply {term} "voteGranted":{is_granted}"#));
+        }
+        cluster.causes()
+    };
+    assert_eq!(causes(0, false), [Cause::NoTimeout]);
+    assert_eq!(causes(0, true), []);
+    // As in etcd, each higher term may reset the timer.
+    assert_eq!(causes(1, false), []);
+}
+
+#[test]
+fn former_leader_whose_timer_is_stopped_is_named_where_it_stepped_down() {
+    let mut cluster = Cluster::with_leader(true);
+    cluster.add(r#"1 state 3 follower "at":"stepDown""#);
+    cluster.wait(6_000);
+    cluster.add("1 state 3 follower");
+    // The whole machine may have paused.
+    assert_eq!(cluster.causes(), []);
+    let suite = script::check(&(cluster.script + FAIL));
+    let (trace, remark) = (&suite.runs[0].trace, &suite.runs[0].report.remarks[0]);
+    assert_eq!((remark.cause, trace.source(remark.step)), (Cause::NoTimeout, Some("stepDown")));
+}
+
+#[test]
+fn next_index_is_at_most_one_past_the_log() {
+    for (index, expected) in [(2, &[][..]), (3, &[Cause::NextIndexPastLog])] {
+        let mut cluster = Cluster::with_leader(true);
+        cluster.add(&format!(r#"1 state 2 leader "nextIndex":[9,{index},2]"#));
+        assert_eq!(cluster.causes(), expected);
+    }
+}
+
+#[test]
+fn committed_match_index_must_be_of_an_entry_that_was_sent_or_is_stored() {
+    for (index, expected) in [(2, &[][..]), (3, &[Cause::MatchTooHigh])] {
+        let mut cluster = Cluster::with_leader(true);
+        cluster.add(r#"1 state 2 leader "log":[1,2,2],"commitIndex":3,"matchIndex":[3,0,3]"#);
+        cluster.add(r#"1 send 2 InstallSnapshot 2 "lastIncludedIndex":2,"lastIncludedTerm":2"#);
+        cluster.add(&format!(r#"1 state 2 leader "matchIndex":[3,{index},3]"#));
+        assert_eq!(cluster.causes(), expected);
+    }
+}
+
+#[test]
+fn request_that_has_become_late_in_a_queue_may_be_refused() {
+    let mut cluster = Cluster::with_leader(true);
+    cluster.add(&format!("1 state 2 leader {TWO_ENTRIES}"));
+    let first = format!(r#"AppendEntries 2 {AFTER_1},"entries":[2],"leaderCommit":2"#);
+    (0..4).for_each(|_| cluster.add(&format!("2 recv 1 {first}")));
+    cluster.add(r#"2 recv 1 AppendEntries 2 "prevLogIndex":2,"prevLogTerm":2"#);
+    cluster.add(&format!(r#"2 state 2 follower {TWO_ENTRIES},"commitIndex":2"#));
+    cluster.add(r#"2 send 1 AppendEntriesReply 2 "success":true,"matchIndex":2"#);
+    (0..3).for_each(|_| cluster.add(r#"2 send 1 AppendEntriesReply 2 "success":false"#));
+    cluster.assert_cause("", None);
 }

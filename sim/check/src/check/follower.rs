@@ -248,8 +248,15 @@ impl Follower {
         Ok(())
     }
 
-    /// Checks a change of the log, except for the entries that a leader has created itself.
-    pub(super) fn change(&mut self, trace: &Trace, now: &Current, change: &Change<'_>) -> Verdict {
+    /// Checks a change of the log, except for the entries that a leader has created itself. The
+    /// leader of the node's term has no older entries beyond `inherited`.
+    pub(super) fn change(
+        &mut self,
+        trace: &Trace,
+        now: &Current,
+        change: &Change<'_>,
+        inherited: Option<u64>,
+    ) -> Verdict {
         let added = change.kept + 1..=now.log.last().index;
         let added = added.filter_map(|index| Some((index, now.log.term_at(index)?)));
         // One step can store an entry, apply it and replace it with a snapshot.
@@ -283,7 +290,10 @@ impl Follower {
                 self.check_entry(now, change, EntryId { term, index })?;
             }
         }
-        if is_shortened && !self.has_conflict(change) {
+        // An old entry that the leader lacks is not committed (§5.4), so nobody relies on it.
+        let is_dead =
+            inherited.is_some_and(|last| change.kept >= last) && change.old_last.term < now.term;
+        if is_shortened && !is_dead && !self.has_conflict(change) {
             let what = format!(
                 "removed {} from its log, although no current leader had sent a \
                 different entry for index {}.",

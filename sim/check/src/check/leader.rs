@@ -5,7 +5,7 @@ use super::follower::Follower;
 use super::{Change, Current, Verdict, broken};
 use crate::log::EntryId;
 use crate::rule::Rule;
-use crate::trace::{Body, Message, NodeId, Role, Trace};
+use crate::trace::{Body, Message, NodeId, Role, State, Trace};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
@@ -15,13 +15,20 @@ pub(super) struct Leader {
     /// By term and follower.
     progress: BTreeMap<(u64, NodeId), Progress>,
     latest_success: Option<usize>,
-    latest_reply: Option<usize>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Progress {
     sent: u64,
     acknowledged: u64,
+    /// How much of the leader's log the follower has really had in this term.
+    stored: u64,
+}
+
+impl Progress {
+    fn proven(self) -> u64 {
+        self.acknowledged.max(self.stored)
+    }
 }
 
 /// The highest index that the node may take to be committed without counting replicas.
@@ -39,9 +46,6 @@ impl Leader {
     }
 
     pub(super) fn receive(&mut self, step: usize, message: &Message) {
-        if matches!(message.body, Body::AppendEntriesReply { .. } | Body::InstallSnapshotReply) {
-            self.latest_reply = Some(step);
-        }
         let Body::AppendEntriesReply { success: true, match_index } = message.body else { return };
         let progress = self.progress.entry((message.answered_term(), message.from)).or_default();
         // A reply without an index may answer any request so far.
@@ -49,8 +53,13 @@ impl Leader {
         self.latest_success = Some(step);
     }
 
-    fn acknowledged(&self, term: u64, follower: NodeId) -> u64 {
-        self.progress.get(&(term, follower)).map_or(0, |progress| progress.acknowledged)
+    pub(super) fn credit(&mut self, term: u64, follower: NodeId, index: u64) {
+        let progress = self.progress.entry((term, follower)).or_default();
+        progress.stored = progress.stored.max(index);
+    }
+
+    fn progress(&self, term: u64, follower: NodeId) -> Progress {
+        self.progress.get(&(term, follower)).copied().unwrap_or_default()
     }
 
     pub(super) fn check_request(&self, trace: &Trace, now: &Current, message: &Message) -> Verdict {
@@ -117,6 +126,16 @@ impl Leader {
         }
     }
 
+    /// The values of `matchIndex` that are beyond what their followers have stored.
+    pub(super) fn overrated(
+        &self,
+        now: &Current,
+        state: &State,
+    ) -> impl Iterator<Item = (NodeId, u64)> {
+        let others = state.match_index.iter().copied().filter(|(node, _)| *node != now.id);
+        others.filter(|(node, index)| *index > self.progress(now.term, *node).stored)
+    }
+
     /// A value that is too high cannot commit anything as long as its entry is committed.
     pub(super) fn check_match_index(
         &self,
@@ -130,30 +149,15 @@ impl Leader {
         }
         let known = known_commit(now, follower);
         for &(node, index) in &change.state.match_index {
-            let (term, acknowledged) = (now.term, self.acknowledged(now.term, node));
-            if node != now.id && index > acknowledged.max(known) && trace.given.append_replies {
+            let (term, progress) = (now.term, self.progress(now.term, node));
+            if node != now.id && index > progress.proven().max(known) && trace.given.append_replies
+            {
+                let acknowledged = progress.acknowledged;
                 let what = format!(
                     "has matchIndex {index} for node {node}, which has acknowledged \
                     only index {acknowledged} in term {term}."
                 );
                 return broken(Rule::MatchIndex, self.latest_success, what);
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn check_next_index(
-        &self,
-        trace: &Trace,
-        now: &Current,
-        change: &Change<'_>,
-    ) -> Verdict {
-        let last = now.log.last().index;
-        for &(node, index) in &change.state.next_index {
-            if node != now.id && index > last + 1 && trace.given.log {
-                let what =
-                    format!("has nextIndex {index} for node {node}, but its log ends at {last}.");
-                return broken(Rule::NextIndex, self.latest_reply, what);
             }
         }
         Ok(())
@@ -171,9 +175,10 @@ impl Leader {
             return Ok(());
         }
         let (commit, last, nodes) = (change.state.commit, now.log.last().index, trace.nodes.len());
-        let stored =
-            |&node| if node == now.id { last } else { self.acknowledged(term, node).min(last) };
-        let mut stored = Vec::from_iter(trace.nodes.iter().map(stored));
+        let others = trace.nodes.iter().filter(|node| **node != now.id);
+        let others = others.map(|node| self.progress(term, *node));
+        let mut stored =
+            Vec::from_iter(others.clone().map(|it| it.proven().min(last)).chain([last]));
         stored.sort();
         let (on_all, on_majority) = (stored[0], stored[(nodes - 1) / 2]);
         let replicas = stored.iter().filter(|index| **index >= commit).count();
@@ -193,8 +198,8 @@ impl Leader {
             );
             return broken(Rule::CommitOwnTerm, self.latest_success, what);
         }
-        // Without its own copy, there would be no majority.
-        if nodes > 1 && replicas == nodes / 2 + 1 {
+        // Without its own copy, it would know of no majority.
+        if nodes > 1 && others.filter(|it| it.acknowledged >= commit).count() == nodes / 2 {
             promises.keep_log(commit, change.step);
         }
         Ok(())

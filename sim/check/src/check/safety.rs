@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 /// Each record ends with the step that first showed it.
 #[derive(Default)]
 pub(super) struct Safety {
-    leaders: BTreeMap<u64, (NodeId, usize)>,
+    /// Each term's leader, and the last index of its log when it was first seen to lead.
+    leaders: BTreeMap<u64, (NodeId, u64, usize)>,
     /// The term of each entry's predecessor, and the hash of its command.
     entries: BTreeMap<EntryId, (u64, Option<u64>, usize)>,
     /// The term of the committed entry at each index.
@@ -24,12 +25,18 @@ pub(super) struct Safety {
 }
 
 impl Safety {
+    /// An index beyond which the leader of a term has no entry of an earlier term.
+    pub(super) fn inherited(&self, term: u64) -> Option<u64> {
+        self.leaders.get(&term).map(|(_, last, _)| *last)
+    }
+
     pub(super) fn check_leader(&mut self, trace: &Trace, now: &Current, step: usize) -> Verdict {
         if now.role != Role::Leader {
             return Ok(());
         }
         let term = now.term;
-        let (leader, cause) = *self.leaders.entry(term).or_insert((now.id, step));
+        let first = (now.id, now.log.last().index, step);
+        let (leader, _, cause) = *self.leaders.entry(term).or_insert(first);
         if leader != now.id {
             let what = format!("became leader of term {term}, which node {leader} has also led.");
             return broken(Rule::ElectionSafety, Some(cause), what);

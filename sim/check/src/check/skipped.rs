@@ -11,7 +11,7 @@ pub(super) fn skipped(trace: &Trace, has_unclear_resets: bool) -> Vec<Skipped> {
     let has = |body: Body| trace.messages.iter().any(|message| message.body == body);
     let lacks_last = has(Body::RequestVote { last: None });
     let lacks_index = has(Body::AppendEntriesReply { success: true, match_index: None });
-    let gaps: [(bool, &str, &[Rule]); 22] = [
+    let gaps: [(bool, &str, &[Rule]); 21] = [
         (given.membership, "the membership changes", &[WinElection, CommitMajority, CommitOwnTerm]),
         (!given.vote, "no state has `votedFor`", &[OneVote, VoteOnRequest, Persist, ResetTimer]),
         (
@@ -23,7 +23,6 @@ pub(super) fn skipped(trace: &Trace, has_unclear_resets: bool) -> Vec<Skipped> {
                 Truncate,
                 Append,
                 FollowerCommit,
-                NextIndex,
                 CommitMajority,
                 CommitOwnTerm,
                 Persist,
@@ -74,7 +73,6 @@ pub(super) fn skipped(trace: &Trace, has_unclear_resets: bool) -> Vec<Skipped> {
         (lacks_last, "a RequestVote has no `lastLogIndex`", &[UpToDate]),
         (lacks_index, "a successful reply has no `matchIndex`", &[MatchIndex, CommitMajority]),
         (!given.match_index, "no leader's state has `matchIndex`", &[MatchIndex]),
-        (!given.next_index, "no leader's state has `nextIndex`", &[NextIndex]),
         (!given.timer, "there is no `timer` event", &[ResetTimer, RejectStale]),
         (
             has_unclear_resets,

@@ -16,7 +16,7 @@ const LABEL_CHARS_MAX: usize = 24;
 const KNOWN: &str = "node event time at term currentTerm role votedFor commitIndex log firstIndex \
     matchIndex nextIndex from to type index command lastLogIndex lastLogTerm voteGranted preVote \
     requestTerm prevLogIndex prevLogTerm entries leaderCommit success lastIncludedIndex \
-    lastIncludedTerm leaderId candidateId snapshotBytes";
+    lastIncludedTerm leaderId candidateId snapshotBytes written";
 
 pub(super) fn is_known(key: &str) -> bool {
     KNOWN.split(' ').any(|known| is_same_name(key, known))

@@ -58,6 +58,7 @@ struct Link {
     undelivered: usize,
     /// How many of the latest were heartbeats.
     heartbeats: usize,
+    has_other_messages: bool,
 }
 
 impl Link {
@@ -159,6 +160,12 @@ impl Heartbeats {
                 link.unanswered += 1;
                 link.undelivered += 1;
                 link.heartbeats = if message.is_heartbeat() { link.heartbeats + 1 } else { 0 };
+            }
+            // A message of the leader's own design may be its heartbeat.
+            Action::Send(Message { body: Body::Other { .. }, to, .. }) => {
+                if let Some(leader) = self.leaders.get_mut(&moment.id) {
+                    leader.links.entry(*to).or_default().has_other_messages = true;
+                }
             }
             Action::Receive(message) => self.receive(moment, message, findings),
             _ => {}
@@ -306,7 +313,7 @@ impl Heartbeats {
         let unused = Link::default();
         let link = leader.links.get(&moment.id).unwrap_or(&unused);
         // A leader may wait for a peer's own reply before it sends that peer more.
-        if link.may_wait(trace, moment.step) || link.undelivered > 0 {
+        if link.may_wait(trace, moment.step) || link.undelivered > 0 || link.has_other_messages {
             return None;
         }
         let since = link.latest_send.unwrap_or(leader.elected);

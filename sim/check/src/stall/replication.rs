@@ -33,6 +33,9 @@ struct Inbox {
     /// How many requests it may refuse and has not refused yet. Replies need not be in order, so
     /// any refusal is put down to one of these.
     excuses: usize,
+    /// How many requests have no reply yet, and the lowest `prevLogIndex` since none had to wait.
+    waiting: usize,
+    lowest_prev: u64,
     /// The refusals without an excuse since its log last changed, and the first of them.
     unexcused: usize,
     first_unexcused: Option<Observation>,
@@ -95,6 +98,10 @@ impl Replication {
                     let inbox = self.inboxes.entry((moment.id, message.from)).or_default();
                     inbox.latest_request = Some(moment.step);
                     inbox.excuses += usize::from(may_refuse(moment, message.term, prev));
+                    let prev = prev.unwrap_or_default().index;
+                    inbox.lowest_prev =
+                        if inbox.waiting == 0 { prev } else { inbox.lowest_prev.min(prev) };
+                    inbox.waiting += 1;
                 }
                 Body::InstallSnapshot { .. } => {
                     let inbox = self.inboxes.entry((moment.id, message.from)).or_default();
@@ -169,8 +176,9 @@ impl Replication {
 
     /// A follower replies with success.
     fn accept(&mut self, moment: &Moment<'_>, reply: &Message, findings: &mut Findings<'_>) {
-        let inbox = self.inboxes.get(&(moment.id, reply.to));
-        let request = inbox.and_then(|inbox| moment.trace.message(inbox.latest_request?));
+        let inbox = self.inboxes.entry((moment.id, reply.to)).or_default();
+        inbox.waiting = inbox.waiting.saturating_sub(1);
+        let request = inbox.latest_request.and_then(|step| moment.trace.message(step));
         let Status { term, commit, .. } = moment.node.status;
         let Some(request) = request.filter(|request| request.term == term) else { return };
         let Body::AppendEntries { prev: Some(prev), .. } = request.body else { return };
@@ -181,7 +189,7 @@ impl Replication {
             // A follower may answer a late request without looking at it.
             && prev.index >= commit;
         if is_due {
-            let related = inbox.and_then(|inbox| inbox.latest_request);
+            let related = inbox.latest_request;
             self.adoption.round(moment, reply.to, commit, findings, |step| {
                 let what = format!(
                     "Node {} accepts requests with leaderCommit {}, but its commitIndex stays at \
@@ -196,6 +204,7 @@ impl Replication {
     /// A follower replies without success.
     fn refuse(&mut self, moment: &Moment<'_>, reply: &Message, findings: &mut Findings<'_>) {
         let inbox = self.inboxes.entry((moment.id, reply.to)).or_default();
+        inbox.waiting = inbox.waiting.saturating_sub(1);
         let request = inbox.latest_request.and_then(|step| moment.trace.message(step));
         let prev = request.and_then(|request| match request.body {
             Body::AppendEntries { prev, .. } => prev,
@@ -214,7 +223,9 @@ impl Replication {
         }
         // The node may have changed while the request was waiting for the lock.
         let Some((request, prev)) = request.zip(prev) else { return };
-        if reply.term > request.term || may_refuse(moment, request.term, Some(prev)) {
+        // The reply may also be to an earlier request, which has become late in a queue.
+        let is_late = inbox.lowest_prev < moment.node.status.commit;
+        if is_late || reply.term > request.term || may_refuse(moment, request.term, Some(prev)) {
             return;
         }
         inbox.unexcused += 1;
