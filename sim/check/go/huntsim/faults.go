@@ -17,6 +17,9 @@ const (
 
 	// A lab that goes back one entry for each heartbeat must still be able to recover in time.
 	streamedCommandsMax = 120
+
+	// The checker remarks on a follower that has not timed out after 5 s.
+	silenceMax = 6 * time.Second
 )
 
 // faults are the conditions that are in force.
@@ -68,7 +71,13 @@ type action struct {
 
 // plan returns what the steps of a seed do. The first ones set the conditions.
 func plan(random *rand.Rand) []func(step) {
-	lab := world.settings.Lab
+	lab := &world.layout
+	if world.settings.Seed == 0 {
+		if !lab.HasLog {
+			return nil
+		}
+		return slices.Repeat([]func(step){step.proposeCalmly}, 5)
+	}
 	steps := []func(step){step.changeNetwork, step.delayReplies}
 	for _, condition := range []action{
 		{60, lab.HasSnapshots, step.takeSnapshots},
@@ -93,6 +102,7 @@ func plan(random *rand.Rand) []func(step) {
 		{2, lab.HasPersistence, step.crash},
 		{2, lab.HasPersistence, step.reboot},
 		{2, lab.HasPersistence, step.trapCrash},
+		{1, lab.Term != nil, step.repeatRefusedRequest},
 	} {
 		stress := oneOf(random, 0, 1, 1, 2)
 		if position < 2 {
@@ -110,6 +120,9 @@ func plan(random *rand.Rand) []func(step) {
 			action(s)
 			Sleep(time.Duration(pause))
 		})
+	}
+	if random.IntN(2) == 0 {
+		steps = append(steps, step.leaveMajority)
 	}
 	return steps
 }
@@ -202,6 +215,12 @@ func (s step) propose() {
 	}
 }
 
+func (s step) proposeCalmly() {
+	leader, _ := awaitLeader()
+	s.say("%s gets 1 command.", leader.title())
+	leader.propose(nil)
+}
+
 func plural(count int, noun string) string {
 	if count == 1 {
 		return "1 " + noun
@@ -254,13 +273,48 @@ func (s step) cutOneWay() {
 // trapLeader cuts off the next leader when it has had little or no time to replicate (Figure 8).
 func (s step) trapLeader() {
 	world.faults.traps["is elected"] = func(n *node) {
-		if world.settings.Lab.HasLog && s.random.IntN(3) > 0 {
+		if world.layout.HasLog && s.random.IntN(3) > 0 {
 			s.say("%s gets 1 command.", n.title())
 			n.propose(nil)
 		}
 		if Sleep(oneOf[time.Duration](s.random, 0, 1, 5, 30) * time.Millisecond); !world.faults.isOver {
 			s.isolate(n)
 		}
+	}
+}
+
+// leaveMajority expects progress from a bare majority, where no third node can break a tie.
+func (s step) leaveMajority() {
+	leader := s.leaderOrAny().id
+	others := where(s.random.Perm(len(world.nodes)), func(id int) bool { return id != leader })
+	minority := append([]int{leader}, others...)[:len(world.nodes)/2]
+	endFaults()
+	separate(minority...)
+	if len(minority) == 1 {
+		s.say("Node %d is cut off. The others are up, and nothing goes wrong between them.", leader)
+	} else {
+		s.say("Nodes %d and %d are cut off. The others are up, and nothing goes wrong between them.", leader, minority[1])
+	}
+	startAll()
+	expectProgress()
+}
+
+// repeatRefusedRequest shows whether a refused vote resets the election timer, however a lab keeps
+// that. A node that hears nothing else must start an election.
+func (s step) repeatRefusedRequest() {
+	n := s.anyNode()
+	if !n.isServing() || n.refusal == nil || n.view.role != "follower" {
+		return
+	}
+	s.isolate(n)
+	s.say("Node %d gets a RequestVote that it has refused again and again, until it starts an election.", n.id)
+	for term, deadline := n.view.term, time.Now().Add(silenceMax); n.isUp && n.view.term == term && time.Now().Before(deadline); {
+		spawn(nil, func() {
+			if n.isUp {
+				n.refusal()
+			}
+		})
+		Sleep(80 * time.Millisecond)
 	}
 }
 

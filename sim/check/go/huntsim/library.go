@@ -81,5 +81,6 @@ func exits(message string) {
 	if task := Current(); task != nil {
 		subject = task.subject()
 	}
+	advise("The last lines of the trace show the state and the message that have led there.")
 	failAt(callers(), "%s exits: %s", subject, message)
 }

@@ -2,133 +2,86 @@
 
 package huntsim
 
-// Recognizes the lab's RPCs, and describes them in the terms of Figure 2.
+// Calls the lab's handlers, and describes their messages in the terms of Figure 2.
 
 import (
 	"bytes"
 	"encoding/gob"
 	"fmt"
+	"go/token"
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 )
 
-// An rpc is one of the lab's handlers.
-type rpc struct {
-	method reflect.Method
-	// The type in the trace. The checker ignores one that Figure 2 does not have.
-	kind                             string
-	term, replyTerm, agrees, preVote *field
-	prev, entries, entryTerm         *field
-	numbers                          []namedField
-	hidden                           [2][]*field
-	isBare                           bool // a heartbeat of a lab that has a log
-	// What the student has to name before a call can be traced.
-	questions questionnaire
+// A handler is a method that labrpc would serve.
+type handler struct {
+	reflect.Method
+	// The lower-case fields of its request and of its reply, and the slices in its request.
+	hidden [2][]*field
+	lists  []*field
 }
 
-type namedField struct {
-	name string
-	*field
-}
-
-// handlersOf returns the methods that labrpc would serve.
-func handlersOf(raft reflect.Type) (handlers []reflect.Method) {
+func handlersOf(raft reflect.Type) map[string]*handler {
+	handlers := map[string]*handler{}
 	for index := range raft.NumMethod() {
-		method := raft.Method(index)
-		if kind := method.Type; kind.NumIn() == 3 && kind.NumOut() == 0 && kind.In(2).Kind() == reflect.Pointer {
-			handlers = append(handlers, method)
+		h := &handler{Method: raft.Method(index)}
+		if kind := h.Type; kind.NumIn() != 3 || kind.NumOut() != 0 || kind.In(2).Kind() != reflect.Pointer {
+			continue
 		}
+		for side := range h.hidden {
+			empty := h.emptyRecord(side + 1)
+			for _, path := range pathsIn([]*record{empty}, typesOf) {
+				names := segments(path)
+				switch kind := empty.types[path]; {
+				case slices.Contains(names, "[]"):
+				case !token.IsExported(names[len(names)-1]):
+					h.hidden[side] = append(h.hidden[side], &field{Path: path})
+				case side == 0 && kind.Kind() == reflect.Slice && kind.Elem().Kind() != reflect.Uint8:
+					h.lists = append(h.lists, &field{Path: path})
+				}
+			}
+		}
+		handlers[h.Name] = h
 	}
 	return handlers
 }
 
-var rpcKinds = []string{"RequestVote", "AppendEntries", "InstallSnapshot"}
-
-func kindOf(method string) string {
-	for _, kind := range rpcKinds {
-		if slices.Contains(world.settings.Names[kind], method) {
-			return kind
-		}
-	}
-	for _, known := range [][2]string{{"prevote", "PreVote"}, {"vote", "RequestVote"}, {"snap", "InstallSnapshot"},
-		{"append", "AppendEntries"}, {"replicat", "AppendEntries"}, {"entr", "AppendEntries"}, {"heartbeat", "AppendEntries"}} {
-		if strings.Contains(strings.ToLower(method), known[0]) {
-			return known[1]
-		}
-	}
-	return method
+// emptyRecord returns the fields of the request (1) or of the reply (2).
+func (h *handler) emptyRecord(parameter int) *record {
+	return recordOf(reflect.New(pointee(h.Type.In(parameter))))
 }
 
-func newRPC(method reflect.Method) *rpc {
-	r := &rpc{method: method, kind: kindOf(method.Name)}
-	questions, hasLog := &r.questions, world.settings.Lab.HasLog
-	argsName, replyName := pointee(method.Type.In(1)).Name(), pointee(method.Type.In(2)).Name()
-	args, reply := fieldsOf(method.Type.In(1)), fieldsOf(method.Type.In(2))
-	for side, fields := range [][]*field{args, reply} {
-		r.hidden[side] = slices.DeleteFunc(slices.Clone(fields), func(it *field) bool {
-			return it.name() != strings.ToLower(it.name()[:1])+it.name()[1:]
-		})
-	}
-	if world.isProbe {
-		r.numbers = []namedField{{"lastLogIndex", find("lastLogIndex", only(args, isNumber))}}
-		return r
-	}
-	var names []string
-	switch r.kind {
-	case "RequestVote", "PreVote":
-		names = []string{"lastLogIndex", "lastLogTerm"}
-		r.agrees = questions.need("voteGranted", replyName, only(reply, isBool))
-		r.preVote = find("preVote", only(args, isBool))
-	case "AppendEntries":
-		names = []string{"prevLogIndex", "prevLogTerm", "leaderCommit"}
-		// An RPC of its own for heartbeats may say nothing about the log. It then stands for a request
-		// without entries at index 0, which fits every log.
-		lacks := func(name string) bool { return find(name, only(args, isNumber)) == nil }
-		if hasLog && r.isHeartbeat() && lacks("prevLogIndex") && lacks("leaderCommit") {
-			hasLog, r.isBare = false, true
-		}
-		if r.agrees = find("success", only(reply, isBool)); hasLog {
-			r.agrees = questions.need("success", replyName, only(reply, isBool))
-			r.findEntries(argsName, args, questions)
-		}
-	case "InstallSnapshot":
-		names = []string{"lastIncludedIndex", "lastIncludedTerm"}
-	default:
-		return r
-	}
-	r.term = questions.need("term", argsName, only(args, isNumber))
-	r.replyTerm = find("term", only(reply, isNumber))
-	if hasLog {
-		for _, name := range names {
-			r.numbers = append(r.numbers, namedField{name, questions.need(name, argsName, only(args, isNumber))})
-		}
-		if r.kind == "AppendEntries" {
-			r.prev = r.numbers[0].field
-		}
-	}
-	return r
+func (h *handler) copyOf(request reflect.Value) reflect.Value {
+	args := reflect.New(pointee(h.Type.In(1)))
+	transfer(request, args, h.hidden[0])
+	return args
 }
 
-func (r *rpc) isHeartbeat() bool {
-	return strings.Contains(strings.ToLower(r.method.Name), "heartbeat")
+func (h *handler) newReply() reflect.Value {
+	return reflect.New(h.Type.In(2).Elem())
 }
 
-func (r *rpc) findEntries(owner string, args []*field, questions *questionnaire) {
-	lists := only(args, isSliceOf(isEntry))
-	if len(lists) == 0 {
-		lists = only(args, isSliceOf(isNumber))
+func (h *handler) run(server *node, args, reply reflect.Value) {
+	if h.Type.In(1).Kind() != reflect.Pointer {
+		args = args.Elem()
 	}
-	if len(lists) == 1 {
-		r.entries = lists[0]
-	} else if len(lists) > 1 || !r.isHeartbeat() {
-		r.entries = questions.need("entries", owner, lists)
-	}
-	if r.entries != nil && !isNumber(r.entries.kind.Elem()) {
-		entry := pointee(r.entries.kind.Elem())
-		r.entryTerm = questions.need("entryTerm", entry.Name(), only(fieldsOf(entry), isNumber))
-	}
+	h.Func.Call([]reflect.Value{server.raft, args, reply})
+}
+
+// An rpc says where the messages of a handler have the fields of Figure 2.
+type rpc struct {
+	// The type in the trace, or "" for one that Figure 2 does not have.
+	Kind            string
+	Term, ReplyTerm *field
+	// The entry that a request names: the candidate's last, the previous one, or the snapshot's last.
+	Index, IndexTerm         *field
+	Commit, Entries, PreVote *field
+	// The field of the reply that says yes, and the keys with which it does.
+	Consent *field
+	Codes   []string
+	// Whether a request without entries says nothing reliable about the log.
+	HasLooseHeartbeats bool
 }
 
 // A request is a message as the trace shows it, and what its reply has to repeat.
@@ -137,53 +90,65 @@ type request struct {
 	term, lastIndex int
 }
 
-func (r *rpc) describeRequest(args reflect.Value) request {
-	described := request{kind: r.kind, term: number(r.term.in(args), 0)}
-	if flag := r.preVote.in(args); flag.IsValid() && flag.Bool() {
+func (r request) isFromLeader() bool {
+	return r.kind == "AppendEntries" || r.kind == "InstallSnapshot"
+}
+
+func (r request) isChecked() bool {
+	return r.isFromLeader() || r.kind == "RequestVote"
+}
+
+func (r *rpc) describeRequest(method string, args reflect.Value) request {
+	described := request{kind: r.Kind, term: r.Term.count(args)}
+	hasLog, terms := world.layout.Terms != nil, r.Entries.column(args).values
+	if r.Kind == "" || (hasLog && r.HasLooseHeartbeats && len(terms) == 0) {
+		// The checker shows such a message, and reads only its leaderCommit.
+		described.kind = method
+	} else if key(r.PreVote.in(args)) == "true" {
 		described.kind = "PreVote"
 	}
-	shift := world.settings.Lab.Shift
 	line := fmt.Appendf(nil, `,"type":"%s","term":%d`, described.kind, described.term)
-	for _, named := range r.numbers {
-		value := number(named.in(args), 0)
-		if !strings.HasSuffix(named.name, "Term") {
-			value += shift
-		}
-		line = strconv.AppendInt(append(line, `,"`+named.name+`":`...), int64(max(value, 0)), 10)
-	}
-	if r.isBare {
-		line = append(line, `,"prevLogIndex":0,"prevLogTerm":0,"leaderCommit":0,"entries":[]`...)
-	} else if r.prev != nil {
-		described.lastIndex = max(number(r.prev.in(args), 0)+shift, 0)
-		line = append(line, `,"entries":[`...)
-		for entries, position := r.entries.in(args), 0; entries.IsValid() && position < entries.Len(); position++ {
-			term := entries.Index(position)
-			if r.entryTerm != nil {
-				term = r.entryTerm.in(term)
-			}
-			line = append(strconv.AppendInt(line, int64(number(term, 0)), 10), ',')
-			described.lastIndex++
+	index, term := r.Index.count(args), r.IndexTerm.count(args)
+	switch {
+	case !hasLog:
+	case described.kind == "RequestVote":
+		line = fmt.Appendf(line, `,"lastLogIndex":%d,"lastLogTerm":%d`, index, term)
+	case described.kind == "InstallSnapshot":
+		line = fmt.Appendf(line, `,"lastIncludedIndex":%d,"lastIncludedTerm":%d`, index, term)
+	case described.kind == "AppendEntries":
+		// A heartbeat without these fields stands for a request at index 0, which fits every log.
+		described.lastIndex = index + len(terms)
+		line = fmt.Appendf(line, `,"prevLogIndex":%d,"prevLogTerm":%d,"leaderCommit":%d,"entries":[`, index, term, r.Commit.count(args))
+		for _, term := range terms {
+			line = append(strconv.AppendInt(line, int64(max(term, 0)), 10), ',')
 		}
 		line = append(bytes.TrimSuffix(line, []byte(",")), ']')
+	case r.Commit != nil:
+		line = fmt.Appendf(line, `,"leaderCommit":%d`, r.Commit.count(args))
 	}
 	described.fields = string(line)
 	return described
 }
 
-// describeReply also returns the reply's term, and whether it says yes.
-func (r *rpc) describeReply(to request, reply reflect.Value) (fields string, term int, agrees bool) {
-	term = number(r.replyTerm.in(reply), to.term)
-	// The heartbeats of a lab without a log may have no such field.
-	if agrees = term <= to.term; r.agrees != nil {
-		agrees = r.agrees.in(reply).Bool()
+// describeReply also returns the reply's term, and whether it says yes. One without a field for that
+// does if its sender is in the request's term.
+func (r *rpc) describeReply(to request, reply reflect.Value, senderTerm int) (fields string, term int, agrees bool) {
+	if term = to.term; r.ReplyTerm != nil {
+		term = r.ReplyTerm.count(reply)
+	}
+	if agrees = senderTerm == to.term; r.Consent != nil {
+		code := key(r.Consent.in(reply))
+		// A handler that returns early may leave the code at 0, which may be the one for success.
+		isLeftAlone := term > to.term || reflect.Indirect(reply).IsZero()
+		agrees = slices.Contains(r.Codes, code) && (code == "true" || !isLeftAlone)
 	}
 	fields = fmt.Sprintf(`,"type":"%sReply","term":%d,"requestTerm":%d`, to.kind, term, to.term)
 	switch {
-	case r.kind == "RequestVote" || r.kind == "PreVote":
+	case to.kind == "RequestVote" || to.kind == "PreVote":
 		fields += `,"voteGranted":` + strconv.FormatBool(agrees)
-	case (r.prev != nil || r.isBare) && agrees:
+	case to.kind == "AppendEntries" && world.layout.Terms != nil && agrees:
 		fields += `,"success":true,"matchIndex":` + strconv.Itoa(to.lastIndex)
-	case r.kind == "AppendEntries":
+	case to.kind == "AppendEntries":
 		fields += `,"success":` + strconv.FormatBool(agrees)
 	}
 	return fields, term, agrees
@@ -199,7 +164,8 @@ var (
 // transfer copies a message with gob, as labrpc does. `hidden` are its lower-case fields.
 func transfer(from, to reflect.Value, hidden []*field) {
 	for _, member := range hidden {
-		if value := member.in(from); value.IsValid() && !value.IsZero() {
+		if value := member.in(from); value.IsValid() && !value.IsZero() && !isAllowed(lowerCaseField) {
+			advise("Begin its name with a capital. If the receiver does not need it, pass --allow " + lowerCaseField + ".")
 			failAt(callers(), "The field %s of %s is lower-case, so an RPC does not carry it", member.Path,
 				pointee(from.Type()).Name())
 		}
@@ -209,6 +175,7 @@ func transfer(from, to reflect.Value, hidden []*field) {
 		err = decoder.DecodeValue(to)
 	}
 	if err != nil {
+		advise("Send only exported fields, and register each type that an interface holds with labgob.Register.")
 		failAt(callers(), "An RPC cannot carry %s: %v", pointee(from.Type()).Name(), err)
 	}
 }

@@ -7,7 +7,10 @@ package huntsim
 
 import (
 	"bytes"
+	"cmp"
+	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -30,11 +33,13 @@ type link struct {
 // A call is a request that waits for its reply.
 type call struct {
 	link
+	handler *handler
 	rpc     *rpc
 	request request
 	caller  *Task
 	// The reply, or the zero Value if the call has failed.
 	reply      reflect.Value
+	serverTerm int
 	isFinished bool
 }
 
@@ -48,72 +53,86 @@ func upTo(limit time.Duration) time.Duration {
 
 // Call stands for ClientEnd.Call.
 func Call(end any, method string, args, reply any) bool {
-	task := Current()
-	c := &call{link: world.links[end], caller: task, rpc: world.rpcNamed(method[strings.LastIndex(method, ".")+1:])}
-	place := callers()
-	if c.rpc == nil || !strings.HasPrefix(method, world.raft.Elem().Name()+".") {
-		failAt(place, "%s calls %s, but there is no such handler", task.subject(), method)
+	task, name := Current(), method[strings.LastIndex(method, ".")+1:]
+	here, sent := task.site(), reflect.ValueOf(args)
+	c := &call{link: world.links[end], caller: task, handler: world.handlerNamed(name), rpc: world.layout.RPCs[name]}
+	if c.handler == nil || !strings.HasPrefix(method, world.raft.Elem().Name()+".") {
+		advise("A handler is an exported method of Raft with a request, a pointer to a reply, and no result.")
+		failAt(here.calls, "%s calls %s, but there is no such handler", task.subject(), method)
 	}
-	c.rpc.questions.refuseIfOpen()
 	if world.calls++; world.calls > callsMax {
-		failAt(place, "The nodes send without a pause: %d calls in %s, the last", callsMax, elapsed())
+		advise("Sleep, or wait for something new, before you send again.")
+		failAt(here.calls, "The nodes send without a pause: %d calls in %s, the last", callsMax, elapsed())
 	}
-	sent := reflect.ValueOf(args)
-	if world.isProbe {
-		c.rpc.probe(sent)
+	if c.rpc == nil || world.isProbe {
+		c.rpc = &rpc{}
 	}
-	c.request = c.rpc.describeRequest(sent)
+	recordReply := recordCall(c, sent)
+	c.request = c.rpc.describeRequest(method, sent)
 	task.writeReceipt()
-	c.from.observe(nil)
-	c.from.write("send", `,"to":`+strconv.Itoa(c.to)+c.request.fields, place.place())
+	c.from.observe(task)
+	c.from.write("send", `,"to":`+strconv.Itoa(c.to)+c.request.fields, here.trail())
 	c.send(sent, true)
 	if chance(world.faults.repeatPercent) {
 		c.send(sent, false)
 	}
 	// labrpc copies the request only when its goroutine gets to it, which may take any time.
-	entries := memory(c.rpc.entries.in(sent))
-	entriesAtFirst := bytes.Clone(entries)
+	var lists, listsAtFirst [][]byte
+	for _, list := range c.handler.lists {
+		shared := memory(list.in(sent))
+		lists, listsAtFirst = append(lists, shared), append(listsAtFirst, bytes.Clone(shared))
+	}
 	task.park()
 	task.work, task.isBusy = 0, false
-	if !bytes.Equal(entries, entriesAtFirst) {
-		failAt(place, "%s overwrites the entries of a request during its call, which is a data race; "+
-			"copy them out of the log under the lock before the call", task.subject())
+	if !slices.EqualFunc(lists, listsAtFirst, bytes.Equal) && !isAllowed(sharedEntries) {
+		advise("Copy the entries out of the log while you hold the lock. To go on without that, pass --allow " + sharedEntries + ".")
+		fmt.Fprintf(output, "hunt detail: the log was last written at %s\n", cmp.Or(c.from.logWrittenAt.trail(), "an unknown place"))
+		failAt(here.calls, "%s overwrites the entries of a request during its call, which is a data race", task.subject())
 	}
 	if !c.reply.IsValid() {
 		return false
 	}
-	transfer(c.reply, reflect.ValueOf(reply), c.rpc.hidden[1])
-	fields, term, _ := c.rpc.describeReply(c.request, reflect.ValueOf(reply))
-	task.pendingReceipt = `,"from":` + strconv.Itoa(c.to) + fields
+	transfer(c.reply, reflect.ValueOf(reply), c.handler.hidden[1])
+	recordReply(c.reply)
+	fields, term, _ := c.rpc.describeReply(c.request, reflect.ValueOf(reply), c.serverTerm)
+	task.receipt = &receipt{fields: `,"from":` + strconv.Itoa(c.to) + fields, at: here}
 	// A reply may be counted without the lock. Only a higher term can wait for it.
-	if term <= c.request.term || task.holdsMainLock() {
+	if term <= c.request.term || c.from.isLockedBy(task) {
 		task.writeReceipt()
+	} else {
+		c.from.draft.handledAt = here
 	}
 	return true
 }
 
 // send delivers one copy of the request. The reply to a repetition goes nowhere.
 func (c *call) send(sent reflect.Value, isAwaited bool) {
-	args := reflect.New(pointee(c.rpc.method.Type.In(1)))
-	transfer(sent, args, c.rpc.hidden[0])
+	args := c.handler.copyOf(sent)
 	spawn(nil, func() {
-		task, latePercent := Current(), world.faults.lateRequestPercent
+		latePercent := world.faults.lateRequestPercent
 		if !isAwaited {
 			latePercent = 70
 		}
 		isDelivered := c.travel(c.from.id, c.to, latePercent, false)
+		if isDelivered && c.request.isChecked() {
+			world.nodes[c.to].admit(&challenge{c.request.term, c.request.isFromLeader()})
+		}
 		server := world.nodes[c.to]
-		if isDelivered = isDelivered && server.isUp && server.raft.IsValid(); !isAwaited {
+		if isDelivered = isDelivered && server.isServing(); !isAwaited {
 			if isDelivered {
-				c.handle(task, server, args)
+				c.handle(server, args)
 			}
 			return
 		}
 		if isDelivered {
 			server.serving = append(server.serving, c)
-			reply := c.handle(task, server, args)
+			reply, term := c.handle(server, args)
+			c.serverTerm = server.draft.term
 			server.finishServing(c)
 			if c.travel(c.to, c.from.id, world.faults.lateReplyPercent, true) {
+				if c.request.isChecked() {
+					c.from.admit(&challenge{term: term})
+				}
 				c.finish(reply)
 				return
 			}
@@ -122,24 +141,29 @@ func (c *call) send(sent reflect.Value, isAwaited bool) {
 	})
 }
 
-// handle runs the handler, during which the task belongs to the server.
-func (c *call) handle(task *Task, server *node, args reflect.Value) reflect.Value {
-	reply := reflect.New(c.rpc.method.Type.In(2).Elem())
-	if c.rpc.method.Type.In(1).Kind() != reflect.Pointer {
-		args = args.Elem()
-	}
-	task.node = server
-	task.pendingReceipt = `,"from":` + strconv.Itoa(c.from.id) + c.request.fields
-	c.rpc.method.Func.Call([]reflect.Value{server.raft, args, reply})
+// handle runs the handler, during which the task belongs to the server. It returns the reply and
+// its term.
+func (c *call) handle(server *node, args reflect.Value) (reflect.Value, int) {
+	task, entry := Current(), methodSite(c.handler.Name)
+	a := newAnswer(task, c.handler.newReply())
+	task.node, task.unlockedAt, server.answers = server, nil, append(server.answers, a)
+	task.receipt = &receipt{fields: `,"from":` + strconv.Itoa(c.from.id) + c.request.fields, at: entry}
+	c.handler.run(server, args, a.reply)
+	server.answers = slices.DeleteFunc(server.answers, func(it *answer) bool { return it == a })
 	task.writeReceipt()
-	server.observe(nil)
-	fields, _, agrees := c.rpc.describeReply(c.request, reply)
-	server.write("send", `,"to":`+strconv.Itoa(c.from.id)+fields, task.unlockedAt.place())
-	task.node = nil
-	if agrees && (c.rpc.kind == "RequestVote" || (c.rpc.entries != nil && c.rpc.entries.in(args).Len() > 0)) {
-		spawn(nil, func() { world.faults.trip("answers "+c.rpc.kind, server) })
+	server.notice(task)
+	fields, term, agrees := c.rpc.describeReply(c.request, a.reply, server.draft.term)
+	repliedAt := cmp.Or(a.site(agrees), entry)
+	server.draft.handledAt = repliedAt
+	server.observe(task)
+	server.write("send", `,"to":`+strconv.Itoa(c.from.id)+fields, repliedAt.trail())
+	task.node, task.receipt = nil, nil
+	if c.request.kind == "RequestVote" && !agrees {
+		server.refusal = func() { c.handle(server, c.handler.copyOf(args)) }
+	} else if agrees && (c.request.kind == "RequestVote" || c.request.lastIndex > c.rpc.Index.count(args)) {
+		spawn(nil, func() { world.faults.trip("answers "+c.request.kind, server) })
 	}
-	return reply
+	return a.reply, term
 }
 
 // travel takes the time of a message, and reports whether it arrives.
@@ -155,7 +179,7 @@ func (c *call) travel(from, to, latePercent int, isReply bool) bool {
 	case isReply && chance(50):
 		// The reply that does most harm arrives when its caller holds the same role again.
 		role := "leader"
-		if c.rpc.kind == "RequestVote" {
+		if c.request.kind == "RequestVote" {
 			role = "candidate"
 		}
 		for deadline := time.Now().Add(lateMax); time.Now().Before(deadline) && !world.faults.isOver; {

@@ -2,8 +2,12 @@
 
 package huntsim
 
-// The probe is a run without faults. It finds out how far the lab has got, and how it numbers its
-// entries. It never fails: it stops, and leaves the finding to the seeds.
+// The probe is a run in which the truth is known from the course's interface alone. It records the
+// nodes and their messages, so that guesses about them can be tested. It never fails: it stops, and
+// leaves the finding to the seeds.
+//
+// The first leader's reign has no faults. That leader is then cut off while all logs are equal,
+// because only a second term tells a term from a constant, and makes a leader send its snapshot.
 
 import (
 	"encoding/json"
@@ -13,188 +17,209 @@ import (
 	"time"
 )
 
-// findings are the result of the probe.
-type findings struct {
-	HasLog, HasPersistence, HasSnapshots bool
+// evidence is what the probe has seen.
+type evidence struct {
+	// A node before any election, and the nodes whenever the cluster is at rest.
+	initial *record
+	samples []sample
+	calls   []*exchange
+	reigns  []*reign
+	// Requests that no correct node accepts: those of a past term, and one that is beyond the log.
+	stale, unmatched []*exchange
 
-	// What to add to the lab's indexes, so that the first entry has index 1.
-	Shift int
-	// The index of the log's first element before any snapshot: 0 if that is a dummy entry.
-	FirstIndex int
-
-	// Where the lab keeps the last entry of its snapshot, and what to add to that index.
-	SnapshotIndex, SnapshotTerm *variable
-	SnapshotShift               int
-	// Whether a snapshot shortens the slice, and where that then begins, counted from its last entry.
-	TrimsLog           bool
-	FirstAfterSnapshot int
+	// The leader around its call of Snapshot, and the last command in that snapshot.
+	beforeSnapshot, afterSnapshot *record
+	snapshotCommand               int
 }
 
-// A variable is a number in Raft, or in the first element of its log.
-type variable struct {
-	Field     *field
-	IsInEntry bool
+// A sample is a node together with the answer of its GetState.
+type sample struct {
+	*record
+	id, term int
+	isLeader bool
+	// The reign whose commands the node should all have by now, or nil.
+	reign *reign
+	// The last command that the node has applied.
+	applied int
 }
 
-func (v *variable) read(raft reflect.Value) int {
-	if v == nil {
-		return 0
-	}
-	if v.IsInEntry {
-		log := world.layout.log.in(raft)
-		if !log.IsValid() || log.Len() == 0 {
-			return 0
-		}
-		raft = log.Index(0)
-	}
-	return number(v.Field.in(raft), 0)
+// An exchange is a call. Its reply is nil if it has failed.
+type exchange struct {
+	method              string
+	from, to            int
+	sender, args, reply *record
+	original            reflect.Value
 }
 
-// The probe commits this many commands, and takes a snapshot of the first probeSnapshot. Neither
-// can be mistaken for a term.
-const probeCommands, probeSnapshot = 19, 13
+// A reign is the time of one leader.
+type reign struct {
+	leader, term int
+	commands     []int
+	// The calls until the leader was known, those while it got commands, and those at rest.
+	election, busy, idle []*exchange
+}
+
+// callsRecordedMax bounds the probe of a lab that sends without a pause.
+const callsRecordedMax = 5_000
+
+// The numbers of commands differ, so that no index can be mistaken for a term or for another index.
+const firstCommands, secondCommands, commandsAfterSnapshot = 11, 9, 3
+
+var (
+	seen          evidence
+	probeSnapshot = []byte("none yet")
+)
+
+// reportLayout may be called several times. The last line counts.
+func reportLayout() {
+	guessLayout()
+	encoded, _ := json.Marshal(world.layout)
+	fmt.Fprintf(output, "hunt probe: %s\n", encoded)
+	output.Flush()
+}
 
 func endProbe() {
-	encoded, _ := json.Marshal(world.settings.Lab)
-	fmt.Fprintf(output, "hunt probe: %s\n", encoded)
+	reportLayout()
 	end(0)
-}
-
-// probe looks at a request. An empty log ends at -1 if the first entry has index 0.
-func (r *rpc) probe(args reflect.Value) {
-	if r.kind == "RequestVote" && number(r.numbers[0].in(args), 0) < 0 {
-		world.settings.Lab.Shift = 1
-	}
 }
 
 func probe() {
 	defer endProbe()
-	found := &world.settings.Lab
 	startAll()
-	leader := awaitLeader()
-	found.HasPersistence = leader.disk.RaftStateSize() > 0
-	leader.checkRole()
-	// A lab that fails within Start has begun to write it.
-	found.HasLog = true
-	var questions questionnaire
-	world.layout = findLayout(leader.raft.Type(), true, &questions)
-	if len(world.layout.entries(leader.raft)) == 0 {
-		found.FirstIndex = 1
+	first := lead(firstCommands)
+	old := world.nodes[first.leader]
+	world.layout.HasPersistence = old.disk.RaftStateSize() > 0
+
+	separate(old.id)
+	second := lead(secondCommands)
+	leader := world.nodes[second.leader]
+	if len(second.commands) == secondCommands && leader.lastCommand == second.commands[secondCommands-1] {
+		leader.probeSnapshots(second.commands[secondCommands-1-commandsAfterSnapshot])
 	}
-	isAccepted := false
-	for range probeCommands {
-		leader = awaitLeader()
-		leader.propose(func(_, index int) { isAccepted = isAccepted || index > 0 })
-		Sleep(20 * time.Millisecond)
-	}
-	found.HasLog = isAccepted || len(world.indexes) > 0 || len(leader.asking) > 0
-	within(5*time.Second, func() bool { return !found.HasLog || leader.applied >= probeCommands })
-	found.HasPersistence = leader.disk.RaftStateSize() > 0
-	if len(questions) == 0 && leader.applied >= probeCommands {
-		found.FirstIndex = leader.firstIndex()
-		leader.probeSnapshots()
-	}
+	separate()
+	Sleep(2 * time.Second)
+	old.sample(nil)
+	probeRefusals(first, second)
 }
 
-// checkRole compares the role that the hunt reads from a leader with the answer of GetState. A
-// string that it does not know, or the wrong field, would make it accuse correct code.
-func (n *node) checkRole() {
-	l := &world.layout
-	var questions questionnaire
-	// The seeds ask for all missing names at once.
-	if findLayout(n.raft.Type(), false, &questions); len(questions) > 0 {
-		return
+// lead waits for a leader among the nodes that reach each other, and gives it commands.
+func lead(commands int) *reign {
+	calls := len(seen.calls)
+	newCalls := func() []*exchange {
+		recent := slices.Clip(seen.calls[calls:])
+		calls = len(seen.calls)
+		return recent
 	}
+	leader, term := awaitLeader()
+	// The first leader may lose its office to a rival whose timer has fired at the same time.
+	for range 5 {
+		Sleep(300 * time.Millisecond)
+		earlier := term
+		if leader, term = awaitLeader(); term == earlier {
+			break
+		}
+	}
+	r := &reign{leader: leader.id, term: term, election: newCalls()}
+	seen.reigns = append(seen.reigns, r)
+	// A lab that fails within Start has begun to write it.
+	hadLog := world.layout.HasLog
+	world.layout.HasLog = true
+	for range commands {
+		leader.propose(func(command, index int) {
+			if index > 0 {
+				r.commands = append(r.commands, command)
+			}
+		})
+		Sleep(40 * time.Millisecond)
+	}
+	world.layout.HasLog = hadLog || len(r.commands) > 0 || len(leader.asking) > 0
+	within(5*time.Second, func() bool { return len(r.commands) == 0 || isApplied(slices.Max(r.commands)) })
+	Sleep(300 * time.Millisecond)
+	r.busy = newCalls()
+	Sleep(500 * time.Millisecond)
+	r.idle = newCalls()
+	for _, n := range reachable() {
+		n.sample(r)
+	}
+	// What was seen is no evidence about this reign if another has begun meanwhile.
+	if slices.ContainsFunc(seen.samples, func(it sample) bool { return it.reign == r && it.term != r.term }) {
+		r.busy, r.idle = nil, nil
+		for position := range seen.samples {
+			if seen.samples[position].reign == r {
+				seen.samples[position].reign = nil
+			}
+		}
+	}
+	return r
+}
+
+func (n *node) sample(during *reign) {
 	n.ask("GetState", func() {
-		before := l.roleOf(n)
-		_, isLeader := n.raft.Interface().(interface{ GetState() (int, bool) }).GetState()
-		if !isLeader || before == "leader" || l.roleOf(n) == "leader" {
-			return
-		}
-		questions.ask("--name role=FIELD  if " + l.role.Path + " is not the field of Raft with the role, or else")
-		for _, role := range roleNames[1:] {
-			questions.askForRole(role)
-		}
-		questions.refuseIfOpen()
+		term, isLeader := n.getState()
+		seen.samples = append(seen.samples, sample{recordOf(n.raft), n.id, term, isLeader, during, n.lastCommand})
 	})
 	within(time.Second, func() bool { return len(n.asking) == 0 })
 }
 
-// firstIndex returns the index of the log's first element, from where the last command is.
-func (n *node) firstIndex() int {
-	entries := world.layout.entries(n.raft)
-	for position, entry := range slices.Backward(entries) {
-		if index, isApplied := world.indexes[entry.command]; isApplied {
-			return index - position
-		}
+func (n *node) probeSnapshots(command int) {
+	// Before 2021, each student made up an interface for snapshots.
+	if _, ok := world.make.Type().In(3).Elem().FieldByName("SnapshotValid"); !ok {
+		return
 	}
-	return n.applied + 1 - len(entries)
+	index, bytes := world.indexes[command], n.disk.RaftStateSize()
+	seen.beforeSnapshot, seen.snapshotCommand = recordOf(n.raft), command
+	probeSnapshot = snapshotUpTo(index)
+	// A lab that fails within Snapshot has begun to write it.
+	world.layout.HasSnapshots = true
+	n.ask("Snapshot", func() { n.takeSnapshot(index) })
+	if Sleep(300 * time.Millisecond); len(n.asking) == 0 {
+		seen.afterSnapshot = recordOf(n.raft)
+		world.layout.HasSnapshots = n.disk.SnapshotSize() > 0 || n.disk.RaftStateSize() < bytes
+		world.layout.WrapsSnapshot = n.disk.SnapshotSize() > 0 && !slices.Equal(n.disk.ReadSnapshot(), probeSnapshot)
+	}
 }
 
-// probeSnapshots finds the snapshot's variables by how a call of Snapshot changes them.
-func (n *node) probeSnapshots() {
-	found, log := &world.settings.Lab, world.layout.log
-	var variables []*variable
-	for _, member := range only(fieldsOf(n.raft.Type()), isNumber) {
-		variables = append(variables, &variable{member, false})
+// probeRefusals shows what a refusal looks like. It comes last, since the nodes may not survive it.
+func probeRefusals(first, second *reign) {
+	follower := world.nodes[3-first.leader-second.leader]
+	deliver := func(model *exchange, args reflect.Value) (delivered []*exchange) {
+		follower.ask(model.method, func() {
+			h := world.handlers[model.method]
+			reply := h.newReply()
+			h.run(follower, args, reply)
+			delivered = []*exchange{{method: model.method, reply: recordOf(reply)}}
+		})
+		within(time.Second, func() bool { return len(follower.asking) == 0 })
+		return delivered
 	}
-	if log != nil && isNumber(log.kind.Elem()) {
-		variables = append(variables, &variable{&field{Path: "term"}, true})
-	} else if log != nil {
-		// Some labs keep the snapshot's index in the dummy entry's command.
-		members := fieldsOf(log.kind.Elem())
-		for _, member := range append(only(members, isNumber), only(members, isCommand)...) {
-			variables = append(variables, &variable{member, true})
+	var repeated []string
+	for _, old := range slices.Backward(slices.Concat(first.election, first.busy)) {
+		if old.from == first.leader && !slices.Contains(repeated, old.method) {
+			repeated = append(repeated, old.method)
+			seen.stale = append(seen.stale, deliver(old, old.original)...)
 		}
 	}
-	before := map[*variable]int{}
-	for _, candidate := range variables {
-		before[candidate] = candidate.read(n.raft)
-	}
-	first, bytes, term := n.firstIndex(), n.disk.RaftStateSize(), 0
-	if entries := world.layout.entries(n.raft); probeSnapshot-first < len(entries) && first <= probeSnapshot {
-		term = entries[probeSnapshot-first].term
-	}
-	found.HasSnapshots = true
-	n.ask("Snapshot", func() { n.takeSnapshot(probeSnapshot) })
-	Sleep(200 * time.Millisecond)
-	if len(n.asking) > 0 {
-		return
-	}
-	found.TrimsLog, found.FirstAfterSnapshot = n.firstIndex() != first, n.firstIndex()-probeSnapshot
-	found.HasSnapshots = n.disk.SnapshotSize() > 0 || found.TrimsLog || n.disk.RaftStateSize() < bytes
-	if !found.HasSnapshots || log == nil {
-		return
-	}
-	choose := func(name string, values ...int) *variable {
-		for _, isInEntry := range []bool{false, true} {
-			for _, value := range values {
-				byField := map[*field]*variable{}
-				var fields []*field
-				for _, it := range variables {
-					isNamed := slices.Contains(world.settings.Names[name], it.Field.Path)
-					if isNamed || (it.IsInEntry == isInEntry && it.read(n.raft) == value && before[it] != value) {
-						byField[it.Field], fields = it, append(fields, it.Field)
-					}
-				}
-				if len(fields) == 1 {
-					return byField[fields[0]]
-				} else if chosen := find(name, fields); chosen != nil {
-					return byField[chosen]
-				}
-			}
+	reportLayout()
+	for _, model := range slices.Backward(second.busy) {
+		known := world.layout.RPCs[model.method]
+		if known == nil || known.Entries == nil || model.from != second.leader {
+			continue
 		}
-		return nil
+		if prev := known.Index.in(model.original); prev.CanSet() && (prev.CanInt() || prev.CanUint()) {
+			prev.Set(reflect.ValueOf(number(prev) + 100).Convert(prev.Type()))
+			seen.unmatched = deliver(model, model.original)
+			return
+		}
 	}
-	found.SnapshotIndex = choose("snapshotIndex", probeSnapshot-found.Shift, probeSnapshot, probeSnapshot+1)
-	found.SnapshotTerm = choose("snapshotTerm", term)
-	found.SnapshotShift = probeSnapshot - found.SnapshotIndex.read(n.raft)
-	var questions questionnaire
-	if found.SnapshotIndex == nil {
-		questions.ask("--name snapshotIndex=FIELD  for the field of Raft with the snapshot's last index")
+}
+
+// recordCall returns a function that records the reply.
+func recordCall(c *call, args reflect.Value) func(reply reflect.Value) {
+	if !world.isProbe || len(seen.calls) >= callsRecordedMax {
+		return func(reflect.Value) {}
 	}
-	if found.SnapshotTerm == nil {
-		questions.ask("--name snapshotTerm=FIELD  for the field of Raft with the term of the snapshot's last entry")
-	}
-	questions.refuseIfOpen()
+	copied := c.handler.copyOf(args)
+	it := &exchange{c.handler.Name, c.from.id, c.to, recordOf(c.from.raft), recordOf(copied), nil, copied}
+	seen.calls = append(seen.calls, it)
+	return func(reply reflect.Value) { it.reply = recordOf(reply) }
 }

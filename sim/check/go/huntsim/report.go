@@ -2,16 +2,13 @@
 
 package huntsim
 
-// The output of a run, and the places in the lab's code that it names.
+// The output of a run.
 
 import (
 	"bufio"
 	"fmt"
 	"os"
-	"path"
-	"regexp"
-	"runtime"
-	"runtime/pprof"
+	"slices"
 	"strings"
 	"time"
 )
@@ -24,10 +21,19 @@ const (
 	stuckSecondsMax = 15
 )
 
+// The failures that --allow can set aside, besides the checker's rules.
+const (
+	sharedEntries  = "shared-entries"
+	lowerCaseField = "lower-case-field"
+)
+
+func isAllowed(rule string) bool {
+	return slices.Contains(world.settings.Allowed, rule)
+}
+
 var (
 	output         = bufio.NewWriterSize(os.Stdout, 64<<10)
 	labOutputBytes int
-	labDirectory   string
 )
 
 func init() {
@@ -50,6 +56,7 @@ func watchForStuckTask() {
 	if task == nil {
 		fail("The lab does not finish its initialization in %d s", stuckSecondsMax)
 	}
+	advise("End the loop there, or wait only for locks, channels and timers that Make has created.")
 	fail("%s is stuck%s: it has neither returned nor waited for a lock, a channel or a timer in %d s",
 		task.subject(), at(task.place()), stuckSecondsMax)
 }
@@ -73,6 +80,11 @@ func end(code int) {
 	os.Exit(code)
 }
 
+// advise says what to do about the failure that follows.
+func advise(step string) {
+	fmt.Fprintf(output, "hunt advice: %s\n", step)
+}
+
 // fail ends the run as a failed test.
 func fail(format string, values ...any) {
 	if world.isProbe {
@@ -89,10 +101,10 @@ func failAt(where stack, format string, values ...any) {
 	for _, caller := range places[min(1, len(places)):] {
 		fmt.Fprintf(output, "hunt detail: called from %s\n", caller)
 	}
-	fail("%s%s", fmt.Sprintf(format, values...), prefixed(", at ", where.place()))
+	fail("%s%s", fmt.Sprintf(format, values...), prefixed(", at ", append(places, "")[0]))
 }
 
-// refuse ends the hunt, because the student has to name something or the lab cannot be simulated.
+// refuse ends the hunt, because a given name is wrong or the lab cannot be simulated.
 func refuse(format string, values ...any) {
 	fmt.Fprintf(output, "hunt error: "+format+"\n", values...)
 	end(0)
@@ -107,97 +119,4 @@ func prefixed(prefix, text string) string {
 
 func at(place string) string {
 	return prefixed(" at ", place)
-}
-
-// A stack has the innermost calls of a goroutine.
-type stack [16]uintptr
-
-func callers() (calls stack) {
-	runtime.Callers(2, calls[:])
-	return calls
-}
-
-// nearCallers is faster, and reaches the lab from within a lock.
-func nearCallers() (calls stack) {
-	runtime.Callers(4, calls[:3])
-	return calls
-}
-
-// places describes the calls that are in the lab, as in "raft.go:88 in RequestVote".
-func (s stack) places() (places []string) {
-	frames := runtime.CallersFrames(s[:])
-	for hasMore := s[0] != 0; hasMore; {
-		var frame runtime.Frame
-		if frame, hasMore = frames.Next(); isInLab(frame.File) {
-			places = append(places, describe(fmt.Sprintf("%s:%d", frame.File, frame.Line), frame.Function))
-		}
-	}
-	return places
-}
-
-var knownPlaces = map[stack]string{}
-
-func (s stack) place() string {
-	place, isKnown := knownPlaces[s]
-	if !isKnown {
-		place = append(s.places(), "")[0]
-		knownPlaces[s] = place
-	}
-	return place
-}
-
-func isInLab(file string) bool {
-	return path.Dir(file) == labDirectory && !strings.HasPrefix(path.Base(file), "labkit.go") &&
-		!strings.HasPrefix(path.Base(file), "huntsim_test.go")
-}
-
-// describe shortens a function such as "lab/raft.(*Raft).ticker.func1" to "ticker".
-func describe(fileAndLine, function string) string {
-	for _, part := range strings.Split(path.Base(function), ".")[1:] {
-		if !strings.HasPrefix(part, "(") {
-			return path.Base(fileAndLine) + " in " + part
-		}
-	}
-	return path.Base(fileAndLine)
-}
-
-var profileFrame = regexp.MustCompile(`(?m)^#\t0x\w+\t(\S+)\+0x\w+\t+(.+)$`)
-
-// goroutines returns the stacks of all goroutines, each with its task's label.
-func goroutines() []string {
-	var profile strings.Builder
-	pprof.Lookup("goroutine").WriteTo(&profile, 1)
-	return strings.Split(profile.String(), "\n\n")
-}
-
-func placeIn(goroutine string) string {
-	for _, frame := range profileFrame.FindAllStringSubmatch(goroutine, -1) {
-		if isInLab(frame[2]) {
-			return describe(frame[2], frame[1])
-		}
-	}
-	return ""
-}
-
-// place returns where in the lab the task is now.
-func (t *Task) place() string {
-	label := fmt.Sprintf(`"task":"%d"`, t.id)
-	for _, goroutine := range goroutines() {
-		if strings.Contains(goroutine, label) {
-			return placeIn(goroutine)
-		}
-	}
-	return ""
-}
-
-func commonestPlace() string {
-	counts, commonest := map[string]int{}, ""
-	for _, goroutine := range goroutines() {
-		if place := placeIn(goroutine); place != "" {
-			if counts[place]++; counts[place] > counts[commonest] {
-				commonest = place
-			}
-		}
-	}
-	return prefixed(", most of them at ", commonest)
 }

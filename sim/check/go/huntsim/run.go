@@ -16,11 +16,10 @@ import (
 	oldrand "math/rand"
 	"math/rand/v2"
 	"os"
-	"path"
 	"reflect"
-	"runtime"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,11 +37,13 @@ const (
 // settings describe a run.
 type settings struct {
 	Probe bool
-	Lab   findings
-	// The arguments of --name.
-	Names map[string][]string
+	Lab   layout
+	// The arguments of --name and of --allow.
+	Names   map[string][]string
+	Allowed []string
 
-	// The seed chooses the plan. It and the variant choose the timing.
+	// The seed chooses the plan, and 0 is a run without faults. It and the variant choose the
+	// timing.
 	Seed, Variant uint64
 	// The steps of the plan to take, or nil for all.
 	Steps []int
@@ -58,9 +59,9 @@ type cluster struct {
 	make      reflect.Value
 	constants map[string]any
 
-	raft   reflect.Type
-	layout layout
-	rpcs   map[string]*rpc
+	raft     reflect.Type
+	layout   layout
+	handlers map[string]*handler
 
 	nodes       []*node
 	links       map[any]link
@@ -69,8 +70,9 @@ type cluster struct {
 	network     *rand.Rand
 
 	calls, commands, applies, elections int
-	// The index at which each command has been applied.
-	indexes map[int]int
+	// The index of each command for the services and in the logs, and the command that has been
+	// applied at each of the former.
+	indexes, logIndexes, applied map[int]int
 }
 
 var world cluster
@@ -84,15 +86,16 @@ func init() {
 }
 
 // Run is the only test of the lab's package. It does not return.
-func Run(t *testing.T, makeRaft any, constants map[string]any) {
+func Run(t *testing.T, makeRaft any, constants map[string]any, directories []string) {
 	w := &world
 	w.isProbe, w.name = w.settings.Probe, fmt.Sprint("Seed", w.settings.Seed)
 	w.make, w.constants = reflect.ValueOf(makeRaft), constants
-	w.links, w.indexes, w.rpcs = map[any]link{}, map[int]int{}, map[string]*rpc{}
+	w.links, w.indexes, w.logIndexes, w.applied = map[any]link{}, map[int]int{}, map[int]int{}, map[int]int{}
+	w.layout = w.settings.Lab
+	w.layout.narrow(w.settings.Seed)
 	w.faults.traps = map[string]func(*node){}
 	w.checkMake()
-	file, _ := runtime.FuncForPC(w.make.Pointer()).FileLine(w.make.Pointer())
-	labDirectory = path.Dir(file)
+	labDirectories = directories
 
 	planner := rand.New(rand.NewPCG(w.settings.Seed, 0))
 	timing := rand.New(rand.NewPCG(w.settings.Seed, 1+w.settings.Variant))
@@ -111,6 +114,7 @@ func Run(t *testing.T, makeRaft any, constants map[string]any) {
 		w.nodes = make([]*node, oneOf(planner, 3, 3, 5))
 		scheduler.hasReady = make(chan struct{}, 1)
 		if w.isProbe {
+			w.nodes = make([]*node, 3)
 			spawn(nil, probe)
 		} else {
 			spawn(nil, func() { direct(planner) })
@@ -128,46 +132,17 @@ func (w *cluster) checkMake() {
 	}
 }
 
-// learn looks at the lab's types once Make has returned a node.
+// learn looks at the lab's type once Make has returned a node.
 func (w *cluster) learn(raft reflect.Type) {
-	if w.raft != nil {
-		return
-	}
-	w.raft = raft
-	checkNames(raft)
-	var questions questionnaire
-	w.layout = findLayout(raft, w.settings.Lab.HasLog, &questions)
-	// A helper can look like a handler, and a handler that the lab does not use yet may lack fields.
-	// So only the clearest of each kind is asked about now, and the others once they are called.
-	clearest := map[string]*rpc{}
-	for _, method := range handlersOf(raft) {
-		handler := newRPC(method)
-		w.rpcs[method.Name] = handler
-		if known := clearest[handler.kind]; known == nil || len(handler.questions) < len(known.questions) {
-			clearest[handler.kind] = handler
-		}
-	}
-	isNeeded := []bool{true, w.settings.Lab.HasLog, w.settings.Lab.HasSnapshots}
-	for position, kind := range rpcKinds {
-		switch handler := clearest[kind]; {
-		case !isNeeded[position]:
-		case handler != nil:
-			for _, question := range handler.questions {
-				questions.ask(question)
-			}
-		case kind != "InstallSnapshot":
-			questions.ask("--name " + kind + "=METHOD  for the handler of this RPC")
-		}
-	}
-	if !w.isProbe {
-		questions.refuseIfOpen()
+	if w.raft == nil {
+		w.raft, w.handlers = raft, handlersOf(raft)
 	}
 }
 
-// rpcNamed returns a handler, or nil. A node may call before any Make has returned.
-func (w *cluster) rpcNamed(name string) *rpc {
+// handlerNamed may return nil. A node may call before any Make has returned.
+func (w *cluster) handlerNamed(name string) *handler {
 	within(time.Second, func() bool { return w.raft != nil })
-	return w.rpcs[name]
+	return w.handlers[name]
 }
 
 func elapsed() string {
@@ -192,6 +167,11 @@ func startAll() {
 	}
 }
 
+func endFaults() {
+	world.faults = faults{isOver: true, snapshotInterval: world.faults.snapshotInterval}
+	world.faultsEnded = time.Now()
+}
+
 // direct carries out the plan, and then expects the cluster to recover.
 func direct(planner *rand.Rand) {
 	settings := &world.settings
@@ -209,18 +189,13 @@ func direct(planner *rand.Rand) {
 			action(step{number, rand.New(rand.NewPCG(settings.Seed, 1<<32+uint64(number)))})
 		}
 	}
-	world.faults = faults{isOver: true, snapshotInterval: world.faults.snapshotInterval}
-	world.faultsEnded = time.Now()
+	endFaults()
 	fmt.Fprintf(output, "hunt step end: %7s  From here on, all nodes are up and nothing goes wrong.\n", elapsed())
 	startAll()
-	if settings.Lab.HasLog {
-		agree()
-	} else {
-		Sleep(lateMax)
-		awaitLeader()
-	}
+	expectProgress()
 	elections := world.elections
 	if Sleep(2 * time.Second); world.elections-elections >= 3 {
+		advise("Send heartbeats well within the election timeout, and reset the timer on each one.")
 		fail("The cluster does not keep a leader: it elects %d in 2 s without any fault", world.elections-elections)
 	}
 	// A node may be stuck although the others have made progress.
@@ -234,39 +209,27 @@ func direct(planner *rand.Rand) {
 	end(0)
 }
 
-// awaitLeader asks the nodes as the course's tester does, and returns the leader of the latest term.
-func awaitLeader() (leader *node) {
-	for deadline := time.Now().Add(recoveryTimeMax); leader == nil; {
-		latest := 0
-		for _, n := range world.nodes {
-			if n.failIfBlocked(lockTimeMax); n.isServing() && len(n.asking) == 0 {
-				n.ask("GetState", func() {
-					term, isLeader := n.raft.Interface().(interface{ GetState() (int, bool) }).GetState()
-					if isLeader && term >= latest {
-						leader, latest = n, term
-					}
-				})
-			}
-		}
-		if Sleep(50 * time.Millisecond); leader == nil && time.Now().After(deadline) {
-			giveUp("GetState names no leader")
-		}
-	}
-	return leader
+// reachable returns the nodes that reach a majority.
+func reachable() []*node {
+	return where(world.nodes, func(n *node) bool {
+		reached := where(world.nodes, func(other *node) bool { return !world.faults.isCut[n.id][other.id] })
+		return 2*len(reached) > len(world.nodes)
+	})
 }
 
-// agree waits until all nodes have applied a new command. It tries again if one is lost.
-func agree() {
-	var commands []int
-	isAgreed := func() bool {
-		return slices.ContainsFunc(commands, func(command int) bool {
-			index, isApplied := world.indexes[command]
-			return isApplied && !slices.ContainsFunc(world.nodes, func(n *node) bool { return n.applied < index })
-		})
+// expectProgress waits until the nodes that reach a majority have a leader, and have applied a new
+// command. It tries again if one is lost.
+func expectProgress() {
+	if !world.layout.HasLog {
+		Sleep(lateMax)
+		awaitLeader()
+		return
 	}
+	var commands []int
 	for deadline := time.Now().Add(recoveryTimeMax); time.Now().Before(deadline); {
-		awaitLeader().propose(func(command, _ int) { commands = append(commands, command) })
-		if within(time.Second, isAgreed) {
+		leader, _ := awaitLeader()
+		leader.propose(func(command, _ int) { commands = append(commands, command) })
+		if within(time.Second, func() bool { return slices.ContainsFunc(commands, isApplied) }) {
 			return
 		}
 	}
@@ -281,8 +244,13 @@ func giveUp(what string) {
 	for _, n := range world.nodes {
 		n.failIfUnresponsive()
 		// The trace then shows that the node is still alive, and how long it has been as it is.
-		n.view.hasReceived = true
-		n.observe(nil)
+		if n.isUp && n.view.isKnown {
+			n.writeState()
+		}
 	}
+	if len(reachable()) < len(world.nodes) {
+		what = strings.Replace(what, "all nodes", "the nodes", 1) + " in a majority that is connected"
+	}
+	advise("Begin with the first remark below, or else with how the run ends.")
 	fail("%s within %v after the last fault", what, recoveryTimeMax)
 }

@@ -30,7 +30,7 @@ type hold struct {
 	task     *Task
 	isShared bool
 	since    time.Time
-	lockedAt stack
+	lockedAt *site
 }
 
 // RWMutex stands for sync.RWMutex. A goroutine that waits for a real lock would stop the clock.
@@ -67,12 +67,12 @@ func (r *readLocker) Unlock() { (*RWMutex)(r).release(true) }
 func (m *RWMutex) acquire(isShared bool) {
 	task := Current()
 	if task == nil {
-		m.try(isShared)
 		return
 	}
 	task.waitsForLock = true
 	task.charge(lockWork)
 	task.Dawdle()
+	task.isPassing = true
 	for !m.try(isShared) {
 		if !isShared {
 			m.writersWaiting++
@@ -82,10 +82,15 @@ func (m *RWMutex) acquire(isShared bool) {
 			m.writersWaiting--
 		}
 	}
-	task.waitsForLock = false
+	task.waitsForLock, task.isPassing = false, false
 }
 
+// try always succeeds outside a task, where nothing else runs.
 func (m *RWMutex) try(isShared bool) bool {
+	task := Current()
+	if task == nil {
+		return true
+	}
 	if m.isLocked || (isShared && m.writersWaiting > 0) || (!isShared && m.readers > 0) {
 		return false
 	}
@@ -94,31 +99,35 @@ func (m *RWMutex) try(isShared bool) bool {
 	} else {
 		m.isLocked = true
 	}
-	if task := Current(); task != nil && task.node != nil {
+	if task.node != nil {
 		task.locks++
-		task.node.holds = append(task.node.holds, hold{m, task, isShared, time.Now(), nearCallers()})
-		if task.holdsMainLock() {
+		task.node.holds = append(task.node.holds, hold{m, task, isShared, time.Now(), task.lockSite()})
+		if task.receipt != nil && task.node.isLockedBy(task) {
+			task.node.finishOthersStep(task)
 			task.writeReceipt()
 		}
 	}
 	return true
 }
 
-// holdsMainLock reports whether the task can use its node's state. Any lock counts if the main one
-// is unknown.
-func (t *Task) holdsMainLock() bool {
-	return slices.ContainsFunc(t.node.holds, func(it hold) bool {
-		return it.task == t && (it.lock == t.node.lock || t.node.lock == nil)
+// isLockedBy reports whether a task can use the node's state. Any lock counts if the main one is
+// unknown.
+func (n *node) isLockedBy(t *Task) bool {
+	return slices.ContainsFunc(n.holds, func(it hold) bool {
+		return it.task == t && (it.lock == n.lock || n.lock == nil)
 	})
 }
 
 func (m *RWMutex) release(isShared bool) {
+	task := Current()
+	if task == nil {
+		return
+	}
 	if (isShared && m.readers == 0) || (!isShared && !m.isLocked) {
 		panic("sync: unlock of unlocked mutex")
 	}
 	m.free(isShared)
-	task := Current()
-	if task == nil || task.node == nil {
+	if task.node == nil {
 		return
 	}
 	// Go lets one goroutine release the lock of another.
@@ -131,8 +140,10 @@ func (m *RWMutex) release(isShared bool) {
 		holds[position].task.locks--
 		task.node.holds = slices.Delete(holds, position, position+1)
 	}
-	if task.locks == 0 || m == task.node.lock {
-		task.node.observe(task)
+	task.node.notice(task)
+	if task.receipt != nil && task.receipt.isWritten && (task.locks == 0 || m == task.node.lock) {
+		task.unlockedAt = task.lockSite()
+		task.node.draft.handledAt = task.unlockedAt
 	}
 }
 

@@ -35,14 +35,20 @@ type Task struct {
 	node *node // nil for the simulator's own tasks
 	turn chan struct{}
 
-	work           int
-	isBusy         bool
-	hasEnded       bool
-	hasChosen      bool // a case of the select that it is entering
-	waitsForLock   bool
-	locks          int
-	unlockedAt     stack
-	pendingReceipt string
+	work         int
+	isBusy       bool
+	hasEnded     bool
+	hasChosen    bool // a case of the select that it is entering
+	waitsForLock bool
+	// Whether it has stopped in the middle of a step: at a lock, at a send, or for the simulator.
+	isPassing bool
+	// Whether the scheduler acts on its behalf.
+	isParked bool
+	locks    int
+	receipt  *receipt
+
+	// Where it was started, has last released a lock, and has sent on a channel in this turn.
+	origin, unlockedAt, sentAt *site
 }
 
 var scheduler struct {
@@ -69,12 +75,8 @@ func schedule() {
 	s := &scheduler
 	for {
 		synctest.Wait()
-		if last := s.current; last != nil && last.node != nil && !last.waitsForLock {
-			// The task has passed its message on, or dropped it. A state right after it would look
-			// as if the node had ignored the message.
-			last.writeReceipt()
-			last.node.view.hasReceived = false
-			last.node.observe(nil)
+		if last := s.current; last != nil && last.node != nil {
+			last.endTurn()
 		}
 		s.current = nil
 		if len(s.ready) == 0 {
@@ -91,6 +93,23 @@ func schedule() {
 			next.turn <- struct{}{}
 		}
 	}
+}
+
+// endTurn writes what the task has done, now that it waits or has ended.
+func (t *Task) endTurn() {
+	t.isParked = true
+	if !t.waitsForLock {
+		// The task has handled its message, passed it on, or dropped it.
+		t.writeReceipt()
+	}
+	if !t.isPassing {
+		t.receipt = nil
+	}
+	t.node.observe(t)
+	for _, it := range t.node.answers {
+		it.noticeWaker(t)
+	}
+	t.isParked, t.sentAt = false, nil
 }
 
 func newTask(node *node) *Task {
@@ -122,13 +141,17 @@ func (t *Task) yield() {
 
 // Resume follows an operation that may have blocked. If it has, the task waits for its turn.
 func (t *Task) Resume() {
-	if t != nil && t != scheduler.current {
+	if t == nil {
+		return
+	}
+	if t != scheduler.current {
 		t.work, t.isBusy = 0, false
 		t.yield()
 		// Otherwise two timers that are reset from one another could fire at the same instant, in
 		// which case Go orders them at random.
 		t.sleep(0)
 	}
+	t.isPassing = false
 }
 
 // sleep takes a little longer than it is asked to, as on a real machine.
@@ -144,31 +167,46 @@ func jittered(duration time.Duration) time.Duration {
 	return max(duration, 0) + 1 + time.Duration(scheduler.random.IntN(50_000))
 }
 
-// Loop begins each iteration of a loop.
-func (t *Task) Loop() {
-	if t != nil {
-		t.Resume()
-		t.charge(1)
+// Loop begins each iteration of a loop. One that may be an event loop begins a new step.
+func (t *Task) Loop(mayTakeEvents bool) {
+	if t == nil {
+		return
 	}
+	t.Resume()
+	if mayTakeEvents && t.locks == 0 && t.node != nil && t.node.draft.writer == t {
+		t.node.observe(t)
+	}
+	t.charge(1)
+}
+
+// IsChannel tells what a loop ranges over.
+func IsChannel[T any](T) bool {
+	return reflect.TypeFor[T]().Kind() == reflect.Chan
 }
 
 func (t *Task) charge(work int) {
 	if t.work += work; t.work >= workMax {
 		t.work, t.isBusy = 0, true
-		t.sleep(busyTime)
+		t.isPassing = true
+		t.delay(busyTime)
+		t.isPassing = false
 	}
 }
 
 // Dawdle sometimes lets other goroutines go first, or delays this one as a busy machine would. It
 // precedes the start of a goroutine, a lock and a send on a channel.
 func (t *Task) Dawdle() {
+	if t == nil || t.node == nil {
+		return
+	}
+	t.isPassing = true
 	switch random := scheduler.random; {
-	case t == nil || t.node == nil:
 	case world.faults.stall > 0 && t.locks == 0 && random.IntN(5) == 0:
-		t.sleep(time.Duration(random.Int64N(int64(world.faults.stall))))
+		t.delay(time.Duration(random.Int64N(int64(world.faults.stall))))
 	case random.IntN(3) == 0:
 		t.yield()
 	}
+	t.isPassing = false
 }
 
 // run is the body of the task's goroutine.
@@ -177,12 +215,14 @@ func (t *Task) run(body func()) {
 	t.yield()
 	defer func() {
 		if cause := recover(); cause != nil {
+			advise("The last lines of the trace show the state and the message that have led there.")
 			failAt(callers(), "%s panics: %v", t.subject(), cause)
 		}
 		scheduler.alive--
 		t.hasEnded = true
 	}()
 	if scheduler.alive++; scheduler.alive > tasksMax {
+		advise("Let each goroutine end when its term is over, and pause in the loop that starts them.")
 		fail("%s has started too many goroutines: more than %d are alive%s", t.subject(), tasksMax,
 			commonestPlace())
 	}
@@ -210,6 +250,7 @@ func Spawn[F any](function F) F {
 	}
 	parent.charge(lockWork)
 	task, value := newTask(parent.node), reflect.ValueOf(function)
+	task.origin = &site{calls: callers()}
 	call := value.Call
 	if value.Type().IsVariadic() {
 		call = value.CallSlice
@@ -221,6 +262,25 @@ func Spawn[F any](function F) F {
 		})
 		return results
 	}).Interface().(F)
+}
+
+// To wraps the channel of a send. In a select, it gives way to a case that Poll has chosen.
+func To[C any](channel C, isInSelect bool) C {
+	task := Current()
+	if task != nil && task.hasChosen && isInSelect {
+		var never C
+		return never
+	}
+	if task != nil && task.node != nil {
+		here := task.site()
+		if task.isPassing = true; !isInSelect {
+			task.sentAt = here
+		}
+		if service := &task.node.service; reflect.ValueOf(channel).UnsafePointer() == service.applyCh.UnsafePointer() {
+			service.expect(here, isInSelect)
+		}
+	}
+	return channel
 }
 
 // Receive stands for `<-channel`.

@@ -47,13 +47,17 @@ func prepare(dir, work string) error {
 	if err != nil {
 		return err
 	}
+	named := dir
+	if dir, err = intoModule(dir, work); err != nil {
+		return fmt.Errorf("the lab in %s does not compile; correct this error:\n%w", named, err)
+	}
 	buildErr := build(dir, work)
 	if buildErr == nil {
 		return nil
 	}
 	// The compiler's words about the unchanged files are the clearest.
 	if _, err := runGo(dir, "build", "-o", os.DevNull, "."); err != nil {
-		return fmt.Errorf("the lab in %s does not compile:\n%w", dir, err)
+		return fmt.Errorf("the lab in %s does not compile; correct these errors:\n%w", named, err)
 	}
 	return buildErr
 }
@@ -98,8 +102,8 @@ func build(dir, work string) error {
 	isLabrpc := func(imported string) bool { return path.Base(imported) == "labrpc" }
 	position := slices.IndexFunc(lab.Imports, isLabrpc)
 	if position < 0 || lab.Module == nil {
-		return fmt.Errorf("the package in %s does not use labrpc, or has no go.mod; name the "+
-			"directory that has raft.go, or trace your Raft as docs/learn/traces.md describes", dir)
+		return fmt.Errorf("the package in %s does not use labrpc; name the directory that has "+
+			"raft.go, or trace your Raft as docs/learn/traces.md describes", dir)
 	}
 	labrpc, err := list(dir, lab.Imports[position])
 	if err != nil {
@@ -183,12 +187,64 @@ func (o *overlay) addLab(lab goPackage) error {
 		return fmt.Errorf("the package in %s has no function Make; name the directory that has "+
 			"raft.go", lab.Dir)
 	}
+	directories := []string{filepath.ToSlash(lab.Dir)}
+	if err := o.addHelpers(lab, &directories); err != nil {
+		return err
+	}
 	test := fmt.Sprintf(`package %s
 import (huntTesting "testing"; huntsim "%s/huntsim")
-func TestHunt(t *huntTesting.T) { huntsim.Run(t, Make, map[string]interface{}{%s}) }
-`, lab.Name, lab.Module.Path, constants.String())
+func TestHunt(t *huntTesting.T) { huntsim.Run(t, Make, map[string]interface{}{%s}, %#v) }
+`, lab.Name, lab.Module.Path, constants.String(), directories)
 	return o.add(filepath.Join(lab.Dir, "huntsim_test.go"), test)
 }
+
+// coursePackages are left as they are.
+const coursePackages = "labrpc labgob raftapi tester1"
+
+// addHelpers simulates the student's other packages that `user` imports, such as one for timers,
+// and adds their directories to the list.
+func (o *overlay) addHelpers(user goPackage, directories *[]string) error {
+	for _, imported := range user.Imports {
+		if !strings.HasPrefix(imported, user.Module.Path+"/") || hasWord(coursePackages, path.Base(imported)) {
+			continue
+		}
+		helper, err := list(user.Dir, imported)
+		if err != nil {
+			return err
+		}
+		if helper.Module.Path != user.Module.Path || slices.Contains(*directories, filepath.ToSlash(helper.Dir)) {
+			continue
+		}
+		var files []*source
+		for _, name := range helper.GoFiles {
+			file, err := parse(filepath.Join(helper.Dir, name))
+			if err != nil {
+				return err
+			}
+			files = append(files, file)
+		}
+		// A goroutine that a logger starts in its init function runs outside the simulation.
+		isOutside := func(file *source) bool {
+			return file.declares("Persister") || (file.declares("init") && goStatement.MatchString(file.original))
+		}
+		if slices.ContainsFunc(files, isOutside) {
+			continue
+		}
+		*directories = append(*directories, filepath.ToSlash(helper.Dir))
+		for _, file := range files {
+			file.simulate()
+			if err := o.add(file.path, file.text(helper)); err != nil {
+				return err
+			}
+		}
+		if err := o.addHelpers(helper, directories); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var goStatement = regexp.MustCompile(`(?m)^\s*go\s`)
 
 // lacksGenerics reports whether the lab's go.mod is too old for calls to the simulator.
 func (lab goPackage) lacksGenerics() bool {
@@ -211,8 +267,8 @@ func (f *source) declares(name string) bool {
 
 var mayBeLarge = regexp.MustCompile(`<<|\^|\*|Max|\d[\dxXa-fA-F_]{9}`)
 
-// smallConstants returns the constants that could stand for a role. Others may be too large to pass
-// as a value.
+// smallConstants returns the constants that could stand for a role or a status. Others may be too
+// large to pass as a value.
 func (f *source) smallConstants() (names []string) {
 	for _, declaration := range f.syntax.Decls {
 		group, ok := declaration.(*ast.GenDecl)

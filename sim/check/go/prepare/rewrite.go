@@ -8,6 +8,7 @@ import (
 	"go/token"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -152,7 +153,7 @@ func (f *source) simulate() {
 	})
 }
 
-const resume = "huntTask.Resume()"
+const resume, wrote = "huntTask.Resume()", "huntTask.Wrote()"
 
 // edit makes the edits that open a node, and returns a function that makes the rest, or nil.
 func (f *source) edit(node ast.Node, parents []ast.Node) func() {
@@ -161,18 +162,32 @@ func (f *source) edit(node ast.Node, parents []ast.Node) func() {
 	}
 	switch node := node.(type) {
 	case *ast.BlockStmt:
-		switch parents[len(parents)-1].(type) {
+		switch parent := parents[len(parents)-1].(type) {
 		case *ast.FuncDecl, *ast.FuncLit:
 			f.insert(node.Lbrace+1, "huntTask := huntsim.Current(); _ = huntTask;")
-		case *ast.ForStmt, *ast.RangeStmt:
-			f.insert(node.Lbrace+1, "huntTask.Loop();")
+		case *ast.ForStmt:
+			f.insert(node.Lbrace+1, fmt.Sprintf("huntTask.Loop(%t);", parent.Post == nil))
+		case *ast.RangeStmt:
+			f.insert(node.Lbrace+1, "huntTask.Loop("+f.rangesOverChannel(parent)+");")
+		}
+	case *ast.AssignStmt:
+		if isInList(node, parents) && slices.ContainsFunc(node.Lhs, mayBeField) {
+			return after(node, ";"+wrote)
+		}
+	case *ast.IncDecStmt:
+		if isInList(node, parents) && mayBeField(node.X) {
+			return after(node, ";"+wrote)
 		}
 	case *ast.RangeStmt:
 		return after(node, ";"+resume)
 	case *ast.SendStmt:
 		if isInList(node, parents) {
-			f.insert(node.Pos(), "huntTask.Dawdle();")
-			return after(node, ";"+resume)
+			f.insert(node.Pos(), "huntTask.Dawdle(); huntsim.To(")
+			f.insert(node.Arrow, ", false)")
+			return after(node, ";"+resume+";"+wrote)
+		} else if _, isCase := parents[len(parents)-1].(*ast.CommClause); isCase {
+			f.insert(node.Pos(), "huntsim.To(")
+			f.insert(node.Arrow, ", true)")
 		}
 	case *ast.CommClause:
 		f.insert(node.Colon+1, "huntTask.Selected();")
@@ -199,6 +214,25 @@ func (f *source) edit(node ast.Node, parents []ast.Node) func() {
 	return nil
 }
 
+func mayBeField(target ast.Expr) bool {
+	_, isVariable := target.(*ast.Ident)
+	return !isVariable
+}
+
+var plainName = regexp.MustCompile(`^[\pL_][\pL\d_.]*$`)
+
+// rangesOverChannel returns an expression that tells, since the types are not known here. It repeats
+// the loop's operand, so that must be a name which the loop does not hide.
+func (f *source) rangesOverChannel(loop *ast.RangeStmt) string {
+	operand := f.original[f.offset(loop.X.Pos()):f.offset(loop.X.End())]
+	variable, hasVariable := loop.Key.(*ast.Ident)
+	if loop.Value != nil || !hasVariable || !plainName.MatchString(operand) ||
+		strings.Split(operand, ".")[0] == variable.Name {
+		return "false"
+	}
+	return "huntsim.IsChannel(" + operand + ")"
+}
+
 // isInList reports whether another statement may follow this one, unlike in the header of an `if`.
 func isInList(statement ast.Stmt, parents []ast.Node) bool {
 	switch parent := parents[len(parents)-1].(type) {
@@ -218,12 +252,12 @@ func (f *source) editReceive(receive *ast.UnaryExpr, parents []ast.Node) func() 
 	}
 	parent := parents[len(parents)-1]
 	if clause, ok := parents[len(parents)-2].(*ast.CommClause); ok && clause.Comm == parent {
-		isSend := func(clause ast.Stmt) bool {
-			_, isSend := clause.(*ast.CommClause).Comm.(*ast.SendStmt)
-			return isSend
+		isEarlierSend := func(other ast.Stmt) bool {
+			_, isSend := other.(*ast.CommClause).Comm.(*ast.SendStmt)
+			return isSend && other.Pos() < clause.Pos()
 		}
-		// A value that has been polled would be lost if the select chose a send instead.
-		if slices.ContainsFunc(parents[len(parents)-3].(*ast.BlockStmt).List, isSend) {
+		// A value that has been polled would be lost if the select chose that send instead.
+		if slices.ContainsFunc(parents[len(parents)-3].(*ast.BlockStmt).List, isEarlierSend) {
 			return nil
 		}
 		f.insert(receive.OpPos+2, "huntsim.Poll(")
@@ -244,6 +278,8 @@ func (f *source) editReceive(receive *ast.UnaryExpr, parents []ast.Node) func() 
 	return closer
 }
 
+var atomicWrite = regexp.MustCompile(`^(Store|Add|Swap|CompareAndSwap)(U?[iI]nt(32|64)|Pointer)?$`)
+
 func (f *source) editCall(statement *ast.ExprStmt, parents []ast.Node) func() {
 	call, ok := statement.X.(*ast.CallExpr)
 	if !ok || !isInList(statement, parents) {
@@ -252,6 +288,9 @@ func (f *source) editCall(statement *ast.ExprStmt, parents []ast.Node) func() {
 	method, ok := call.Fun.(*ast.SelectorExpr)
 	if ok && hasWord("Save SaveRaftState SaveStateAndSnapshot", method.Sel.Name) {
 		return func() { f.insert(statement.End(), ";huntTask.Saved()") }
+	}
+	if ok && atomicWrite.MatchString(method.Sel.Name) {
+		return func() { f.insert(statement.End(), ";"+wrote) }
 	}
 	return f.skipAnnotation(statement, call)
 }

@@ -1,21 +1,28 @@
 //! Lays a lab out as the course does, with our stand-ins for the course's own packages.
 
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 /// Each lab, with the year of its layout.
-pub(crate) const LABS: [(&str, u32); 4] =
-    [("timers", 2021), ("renamed", 2023), ("classic", 2025), ("columns", 2026)];
+pub(crate) const LABS: [(&str, u32); 8] = [
+    ("gopath", 2020),
+    ("timers", 2021),
+    ("hidden", 2022),
+    ("renamed", 2023),
+    ("classic", 2025),
+    ("noops", 2025),
+    ("actor", 2026),
+    ("columns", 2026),
+];
 
-/// What the hunt asks of the lab `renamed`.
-pub(crate) const NAMES: &str = "votedFor=ballot role=job commitIndex=durable RequestVote=Elect \
-    AppendEntries=Store InstallSnapshot=Restore lastLogIndex=TailIndex lastLogTerm=TailEpoch \
-    prevLogIndex=AfterIndex prevLogTerm=AfterEpoch lastIncludedIndex=UpTo \
-    lastIncludedTerm=UpToEpoch";
+/// The names that the lab `renamed` needs for all rules.
+pub(crate) const NAMES: &str =
+    "votedFor=ballot commitIndex=durable matchIndex=acked nextIndex=sendFrom";
 
-/// Replacements in a lab's raft.go.
+/// Replacements in a lab's files.
 #[derive(Default)]
 pub(crate) struct Edit {
     pub name: String,
@@ -24,6 +31,8 @@ pub(crate) struct Edit {
     pub part: String,
     /// Any of these must be in the report. For a correct lab, the options that the hunt needs.
     pub expected: Vec<String>,
+    /// The report on a bug must name one of these.
+    pub functions: Vec<String>,
     replacements: Vec<Replacement>,
 }
 
@@ -33,8 +42,12 @@ struct Replacement {
     is_repeated: bool,
 }
 
+fn in_checkout(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
 fn read(path: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).expect(path)
+    fs::read_to_string(in_checkout(path)).expect(path)
 }
 
 pub(crate) fn edits() -> Vec<Edit> {
@@ -44,10 +57,19 @@ pub(crate) fn edits() -> Vec<Edit> {
         if let Some(title) = line.strip_prefix("# ") {
             part = title;
         } else if let Some(heading) = line.strip_prefix("## ") {
+            let (heading, functions) = heading.split_once(" @").unwrap_or((heading, ""));
+            let functions = functions.split_terminator('|').map(str::to_owned).collect();
             let mut words = heading.splitn(3, ' ').map(str::to_owned);
             let [name, lab, expected] = [(); 3].map(|()| words.next().unwrap_or_default());
             let expected = expected.split('|').map(str::to_owned).collect();
-            edits.push(Edit { name, lab, part: part.to_owned(), expected, ..Edit::default() });
+            edits.push(Edit {
+                name,
+                lab,
+                part: part.to_owned(),
+                expected,
+                functions,
+                ..Edit::default()
+            });
         } else if let Some(old) = line.strip_prefix("- ").or(line.strip_prefix("* ")) {
             let (old, is_repeated) = (old.replace("\\n", "\n"), line.starts_with('*'));
             let replacement = Replacement { old, new: String::new(), is_repeated };
@@ -65,6 +87,7 @@ pub(crate) struct Lab {
     style: String,
     /// The directory with raft.go.
     pub dir: PathBuf,
+    /// The text of raft.go.
     pub source: String,
 }
 
@@ -77,7 +100,7 @@ impl Lab {
         _ = fs::remove_dir_all(&root);
         let package = if year < 2025 { "raft" } else { "raft1" };
         let (module, version) = match year {
-            2021 => ("6.824", "1.15"),
+            ..=2022 => ("6.824", "1.15"),
             2023 => ("6.5840", "1.20"),
             2025 => ("6.5840", "1.22"),
             _ => ("6.5840", "1.25"),
@@ -85,10 +108,13 @@ impl Lab {
         let write = |path: &str, text: &str| {
             let file = root.join("src").join(path);
             fs::create_dir_all(file.parent().unwrap()).unwrap();
-            fs::write(file, text.replace("6.5840/", &format!("{module}/"))).unwrap();
+            let prefix = if year > 2020 { format!("{module}/") } else { "../".to_owned() };
+            fs::write(file, text.replace("6.5840/", &prefix)).unwrap();
         };
         let course = |path: &str| read(&format!("tests/traces/labs/course/{path}"));
-        write("go.mod", &format!("module {module}\n\ngo {version}\n"));
+        if year > 2020 {
+            write("go.mod", &format!("module {module}\n\ngo {version}\n"));
+        }
         for path in ["labgob/labgob.go", "labrpc/labrpc.go"] {
             write(path, &course(path));
         }
@@ -110,8 +136,9 @@ impl Lab {
         if edit_names.contains(&"kit") {
             write(&format!("{package}/labkit.go"), &read("examples/traces/labkit.go"));
         }
-        let source = edited(style, edit_names);
-        write(&format!("{package}/raft.go"), &source);
+        let files = edited(style, edit_names);
+        files.iter().for_each(|(name, text)| write(&format!("{package}/{name}"), text));
+        let source = files["raft.go"].clone();
         Self { style: style.to_owned(), dir: root.join("src").join(package), source }
     }
 
@@ -144,39 +171,58 @@ impl Lab {
     }
 }
 
-fn edited(style: &str, edit_names: &[&str]) -> String {
-    let source = read(&format!("tests/traces/labs/{style}/raft.go"));
-    if edit_names.is_empty() {
-        return source;
+/// The texts of a lab's files, by their paths within it.
+fn edited(style: &str, edit_names: &[&str]) -> BTreeMap<String, String> {
+    let root = in_checkout(&format!("tests/traces/labs/{style}"));
+    let (mut files, mut paths) = (BTreeMap::new(), vec![root.clone()]);
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else {
+            let name = path.strip_prefix(&root).unwrap().to_str().unwrap().to_owned();
+            files.insert(name, fs::read_to_string(&path).unwrap().replace('\t', ""));
+        }
     }
-    let mut source = source.replace('\t', "");
     let edits = edits();
     for name in edit_names {
         let edit = edits.iter().find(|edit| edit.name == *name && edit.lab == style).expect(name);
         for Replacement { old, new, is_repeated } in &edit.replacements {
-            let count = source.matches(old).count();
+            let count: usize = files.values().map(|text| text.matches(old).count()).sum();
             assert!(count == 1 || (count > 1 && *is_repeated), "{name} has {count} of {old}");
-            source = source.replace(old, new);
+            files.values_mut().for_each(|text| *text = text.replace(old, new));
         }
     }
-    source
+    files
 }
 
-/// Whether the first violation, a remark or the failure is what the edit expects.
-pub(crate) fn reports(report: &Value, edit: &Edit) -> bool {
-    let failure = report["hunt"]["failure"].as_str().or(report["message"].as_str());
-    let remarks = report["remarks"].as_array().map_or(&[][..], Vec::as_slice);
-    report["verdict"] != "ok"
-        && edit.expected.iter().any(|expected| {
-            report["violation"]["rule"] == **expected
-                || remarks.iter().any(|remark| remark["rule"] == **expected)
-                || failure.is_some_and(|failure| failure.contains(expected))
-        })
+/// The places of the finding that the edit expects, if that is the first violation, a remark or the
+/// failure.
+pub(crate) fn places_of_finding(report: &Value, edit: &Edit) -> Option<String> {
+    let is_expected = |finding: &&Value| edit.expected.iter().any(|it| finding["rule"] == **it);
+    let remarks = report["remarks"].as_array().into_iter().flatten();
+    if let Some(finding) = [&report["violation"]].into_iter().chain(remarks).find(is_expected) {
+        return Some(format!("{} {}", finding["step"]["at"], finding["cause"]["at"]));
+    }
+    let failure = report["hunt"]["failure"].as_str().or(report["message"].as_str())?;
+    let is_expected = edit.expected.iter().any(|expected| failure.contains(expected));
+    is_expected.then(|| format!("{failure} {}", report["hunt"]["details"]))
+}
+
+pub(crate) fn names_function(places: &str, edit: &Edit) -> bool {
+    let named = places.split(" in ").skip(1);
+    let mut named = named.filter_map(|rest| rest.split(|it: char| !it.is_alphanumeric()).next());
+    named.any(|name| edit.functions.iter().any(|function| function == name))
 }
 
 #[test]
 fn every_edit_fits_its_lab() {
     for edit in edits() {
         assert_ne!(edited(&edit.lab, &[&edit.name]), edited(&edit.lab, &[]));
+        let is_bug = ["Tuning", "Held out", "Safe"].contains(&&*edit.part);
+        assert_eq!(is_bug, !edit.functions.is_empty(), "{}", edit.name);
+        let source = String::from_iter(edited(&edit.lab, &[]).into_values());
+        for function in &edit.functions {
+            assert!(source.contains(&format!(") {function}(")), "{}: {function}", edit.name);
+        }
     }
 }

@@ -1,22 +1,23 @@
 //! The hunt on planted bugs, on broken labs, and on correct ones.
 
-use crate::course::{Edit, LABS, Lab, edits, reports};
+use crate::course::{Edit, LABS, Lab, edits, names_function, places_of_finding};
 use serde_json::json;
 use std::thread;
 
 fn bugs() -> Vec<Edit> {
-    let is_bug = |edit: &Edit| ["Tuning", "Held out"].contains(&&*edit.part);
+    let is_bug = |edit: &Edit| !edit.functions.is_empty();
     edits().into_iter().filter(is_bug).collect()
 }
 
-/// Returns the bugs of one part that the hunt misses.
+/// Returns the bugs of one part that the hunt misses, or whose function it does not name.
 fn hunt_bugs(part: &str, duration: &str) -> Vec<String> {
     let mut missed = Vec::new();
     for bug in bugs().into_iter().filter(|bug| bug.part == part) {
         let report = Lab::new("bug", &bug.lab, &[&bug.name]).hunt(&format!("--for {duration}"));
         let hunt = &report["hunt"];
+        let places = places_of_finding(&report, &bug);
         println!(
-            "{}: {} {} at seed {} of {}, {} steps, replays: {}, failure: {} {}",
+            "{}: {} {} at seed {} of {}, {} steps, replays: {}, failure: {} {}, places: {places:?}",
             bug.name,
             report["verdict"],
             report["violation"]["rule"],
@@ -27,7 +28,13 @@ fn hunt_bugs(part: &str, duration: &str) -> Vec<String> {
             hunt["failure"],
             report["message"]
         );
-        missed.extend((!reports(&report, &bug)).then_some(bug.name));
+        let has_verdict = match part {
+            "Safe" => report["verdict"] != "broken",
+            _ => report["verdict"] != "ok",
+        };
+        if !has_verdict || !places.is_some_and(|places| names_function(&places, &bug)) {
+            missed.push(bug.name);
+        }
     }
     missed
 }
@@ -40,12 +47,19 @@ fn bugs_of_the_tuning_are_found() {
 
 #[test]
 #[ignore = "needs Go"]
+fn safe_mistakes_earn_a_remark() {
+    assert_eq!(hunt_bugs("Safe", "1m"), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Go"]
 fn correct_labs_get_no_finding() {
     for (style, _) in LABS {
         let report = Lab::new("correct", style, &[]).hunt("--for 30s");
         println!("{style}: {} seeds", report["hunt"]["seeds"]);
         // A remark would have made the hunt save a run.
         assert_eq!((&report["verdict"], &report["hunt"]["seed"]), (&json!("ok"), &json!(null)));
+        assert_eq!(report["hunt"]["leftOut"]["rules"] == json!([]), style != "hidden", "{report}");
     }
 }
 
@@ -53,12 +67,13 @@ fn correct_labs_get_no_finding() {
 #[ignore = "needs Go"]
 fn correct_labs_with_other_habits_get_no_finding() {
     let mut accused = Vec::new();
-    for edit in edits().iter().filter(|edit| edit.part.starts_with("Correct labs")) {
+    for edit in edits().iter().filter(|edit| edit.part == "Correct labs with other habits") {
         let lab = Lab::new("habit", &edit.lab, &[&edit.name]);
         let options = &edit.expected[0];
         let report = lab.hunt(&format!("--for 3s {options}"));
         let is_clean = report["verdict"] == "ok" && report["hunt"]["seed"].is_null();
-        let is_whole = report["hunt"]["tested"].as_array().is_some_and(|parts| parts.len() == 4);
+        let is_whole = report["hunt"]["tested"].as_array().is_some_and(|parts| parts.len() == 4)
+            && report["hunt"]["leftOut"]["rules"] == json!([]);
         let replays = || lab.hunt(&format!("--seed 1 {options}"))["hunt"]["replays"] == true;
         if !(is_clean && is_whole && replays()) {
             println!("{}: {report}", edit.name);
@@ -66,6 +81,30 @@ fn correct_labs_with_other_habits_get_no_finding() {
         }
     }
     assert_eq!(accused, [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn what_cannot_be_read_is_left_out_and_accuses_nobody() {
+    for (edit, reason) in [
+        ("has-a-commit-index-that-means-something-else", "commitIndex contradicts a run without"),
+        ("hides-its-snapshot-index", "--name snapshotIndex=FIELD"),
+    ] {
+        let report = Lab::new("gap", "classic", &[edit]).hunt("--for 3s");
+        let hunt = &report["hunt"];
+        assert!(report["verdict"] == "ok" && hunt["seed"].is_null(), "{report}");
+        assert!(hunt["leftOut"]["reasons"].to_string().contains(reason), "{report}");
+    }
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn race_can_be_allowed() {
+    let lab = Lab::new("allow", "columns", &["entries-share-the-log"]);
+    let hunt = &lab.hunt("--for 10m")["hunt"];
+    assert!(hunt["advice"].to_string().contains("--allow shared-entries"), "{hunt}");
+    let report = lab.hunt(&format!("--seed {} --allow shared-entries", hunt["seed"]));
+    assert_eq!(report["verdict"], "ok", "{report}");
 }
 
 #[test]
@@ -97,7 +136,9 @@ fn lab_that_cannot_run_is_reported_with_its_line() {
         let line = lab.source.lines().position(|line| line.ends_with("// here")).unwrap() + 1;
         let said = format!("{} {}", report["hunt"]["failure"], report["message"]);
         println!("{}: {said}", edit.name);
-        assert!(reports(&report, edit) && said.contains(&format!("raft.go:{line}")), "{said}");
+        assert!(places_of_finding(&report, edit).is_some(), "{said}");
+        assert!(said.contains(&format!("raft.go:{line}")), "{said}");
+        assert!(report["hunt"].is_null() || report["hunt"]["advice"].is_string(), "{said}");
     }
 }
 

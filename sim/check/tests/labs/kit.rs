@@ -1,6 +1,6 @@
 //! The kit for labrpc, added to each style of lab as the guide says, under the ordinary tests.
 
-use crate::course::{LABS, Lab};
+use crate::course::{Lab, edits};
 use raft_kv_check::{Body, Rule, Suite};
 use std::thread;
 
@@ -15,9 +15,9 @@ fn check(output: &str) -> Suite {
 #[ignore = "needs Go"]
 fn each_style_of_lab_gets_a_full_verdict() {
     thread::scope(|scope| {
-        for (style, _) in LABS {
+        for style in edits().into_iter().filter(|edit| edit.name == "kit").map(|edit| edit.lab) {
             scope.spawn(move || {
-                let output = Lab::new("verdict", style, &["kit"]).go_test("Rejoin|Snapshots");
+                let output = Lab::new("verdict", &style, &["kit"]).go_test("Rejoin|Snapshots");
                 let suite = check(&output);
                 let text = suite.text();
                 assert!(suite.runs.len() == 2 && !output.contains("labgob"), "{style}: {text}");

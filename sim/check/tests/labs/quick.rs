@@ -1,23 +1,27 @@
 //! The hunt as a student meets it. No result depends on how fast the machine is.
 
-use crate::course::{LABS, Lab};
+use crate::course::Lab;
 use serde_json::json;
 use std::fs;
 
 #[test]
 #[ignore = "needs Go"]
 fn each_style_of_lab_is_understood_and_replays() {
-    for (style, _) in LABS {
+    // The other tests of this file read the labs `classic` and `renamed`.
+    for style in ["gopath", "hidden", "noops", "actor"] {
         let report = Lab::new("style", style, &[]).hunt("--seed 2");
         assert_eq!(
             (&report["verdict"], &report["remarks"]),
             (&json!("ok"), &json!([])),
             "{report}"
         );
-        let parts = json!(["elections", "log replication", "persistence", "snapshots"]);
-        assert_eq!((&report["hunt"]["tested"], &report["hunt"]["replays"]), (&parts, &json!(true)));
-        let skipped = report["skipped"].to_string();
-        assert!(!skipped.contains("`log`") && !skipped.contains("`propose`"), "{skipped}");
+        let hunt = &report["hunt"];
+        let parts = ["elections", "log replication", "persistence", "snapshots"];
+        let parts = json!(parts[..if style == "gopath" { 3 } else { 4 }]);
+        assert_eq!((&hunt["tested"], &hunt["replays"]), (&parts, &json!(true)), "{style}");
+        let has_log = !report["skipped"].to_string().contains("`log`");
+        let has_all_rules = hunt["leftOut"]["rules"] == json!([]);
+        assert_eq!([has_log, has_all_rules], [style != "hidden"; 2], "{report}");
     }
 }
 
@@ -30,7 +34,9 @@ fn bug_is_named_shrunk_and_saved_without_a_change_to_the_lab() {
     let output = lab.raft_check("--for 10m");
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{text}");
-    for part in ["persist: Node", "without its vote", "shrunk from", "The seed replays"] {
+    for part in
+        ["persist: Node", "without its vote", "in RequestVote]", "shrunk from", "The seed replays"]
+    {
         assert!(text.contains(part), "{text}");
     }
     let file = text.split("The trace is in ").nth(1).unwrap().split(". ").next().unwrap();
@@ -43,24 +49,18 @@ fn bug_is_named_shrunk_and_saved_without_a_change_to_the_lab() {
 
 #[test]
 #[ignore = "needs Go"]
-fn unknown_names_are_asked_for() {
+fn unknown_names_cost_only_their_rules() {
     let lab = Lab::new("names", "renamed", &[]);
-    for (options, expected) in [
-        ("", "--name votedFor=FIELD  for a field of Raft, one of: epoch, ballot"),
-        ("--name votedFor=bullot", "no field or handler 'bullot'"),
-    ] {
-        let output = lab.raft_check(options);
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(2) && errors.contains(expected), "{errors}");
+    let output = lab.raft_check("--seed 1 --name commitIndex=durable");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}");
+    for part in ["only in part: persist, one-vote", "--name votedFor=FIELD", "such as: ballot"] {
+        assert!(text.contains(part) && !text.contains("commit"), "{text}");
     }
-}
-
-#[test]
-#[ignore = "needs Go"]
-fn roles_that_contradict_get_state_are_asked_for() {
-    let output = Lab::new("roles", "classic", &["abbreviates-its-roles"]).raft_check("");
+    let output = lab.raft_check("--name votedFor=bullot");
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(2) && errors.contains("--name leader=VALUE"), "{errors}");
+    let is_refused = output.status.code() == Some(2);
+    assert!(is_refused && errors.contains("no field or handler 'bullot'"), "{errors}");
 }
 
 /// Ctrl-C signals the whole group, and `kill` only the program itself. SIGTERM stands in for

@@ -262,14 +262,16 @@ func (rf *Raft) push(peer int, method string, message interface{}, epoch, end in
 	if end > rf.acked[peer] {
 		rf.acked[peer], rf.sendFrom[peer] = end, end+1
 	}
-	copies := 1
-	for _, acked := range rf.acked {
-		if acked >= end {
-			copies++
+	for ; end > rf.durable && rf.journal.epochAt(end) == rf.epoch; end-- {
+		copies := 1
+		for _, acked := range rf.acked {
+			if acked >= end {
+				copies++
+			}
 		}
-	}
-	if copies > len(rf.peers)/2 && end > rf.durable && rf.journal.epochAt(end) == rf.epoch {
-		rf.durable = end
+		if copies > len(rf.peers)/2 {
+			rf.durable = end
+		}
 	}
 }
 

@@ -1,5 +1,6 @@
 //! `raft-check hunt`: compiles a lab, searches, shrinks, and reports.
 
+use crate::gaps::{self, Gap};
 use crate::lab::Lab;
 use crate::options::{HELP, Options};
 use crate::outcome::{Outcome, Symptom, file_name};
@@ -18,6 +19,7 @@ use std::process::ExitCode;
 /// The result of a hunt.
 struct Hunt {
     parts: [(&'static str, bool); 4],
+    gaps: Vec<Gap>,
     seeds: u64,
     remarked_seeds: u64,
     /// The failing run, or else the first with a remark, or else the one that was asked for.
@@ -66,10 +68,14 @@ fn hunt(options: &Options) -> Result<Hunt, String> {
             let outcome = lab.run(Plan { seed, ..Plan::default() })?;
             let has_remark = outcome.report().is_some_and(|report| !report.remarks.is_empty());
             let remarked_seeds = u64::from(has_remark && outcome.symptom().is_none());
-            (Search { seeds: 1, remarked_seeds, ..Search::default() }, Some(outcome))
+            let gap = outcome.gap.clone();
+            (Search { seeds: 1, remarked_seeds, gap, ..Search::default() }, Some(outcome))
         }
         None => {
             let duration = humantime::format_duration(options.duration);
+            if !lab.gaps.is_empty() {
+                eprintln!("{}", gaps::text(&lab.gaps));
+            }
             eprintln!("Testing {} for {duration}, on {} cores.", list(&parts, true), cores());
             let mut search = Search::run(&lab, options.duration)?;
             let chosen = search.failure.take().or(search.remarked.take());
@@ -77,7 +83,8 @@ fn hunt(options: &Options) -> Result<Hunt, String> {
         }
     };
     let run = chosen.map(|outcome| save_smallest(&lab, outcome)).transpose()?;
-    Ok(Hunt { parts, seeds: search.seeds, remarked_seeds: search.remarked_seeds, run })
+    let gaps = lab.gaps.iter().cloned().chain(search.gap).collect();
+    Ok(Hunt { parts, gaps, seeds: search.seeds, remarked_seeds: search.remarked_seeds, run })
 }
 
 fn save_smallest(lab: &Lab<'_>, mut outcome: Outcome) -> Result<SavedRun, String> {
@@ -86,13 +93,13 @@ fn save_smallest(lab: &Lab<'_>, mut outcome: Outcome) -> Result<SavedRun, String
     if outcome.symptom() == Some(Symptom::Unreadable) {
         let cause = outcome.suite.map_or_else(|error| error.to_string(), |suite| suite.text());
         return Err(format!(
-            "the states that the hunt has read from the lab make no sense ({cause}); compare {} \
-             with your fields, and correct them with --name",
+            "the checker cannot read even what GetState and applyCh have said ({cause}); look for \
+             an impossible term or index in {}",
             file.display()
         ));
     }
     let original_steps = outcome.story().len();
-    let replays = lab.trace(&outcome.plan)? == outcome.trace;
+    let replays = lab.run(outcome.plan.clone())?.trace == outcome.trace;
     // Each run of a lab that is stuck in real time takes as long as the simulator waits for it.
     let is_stuck = outcome.after("hunt stuck").next().is_some();
     if outcome.symptom().is_some() && !is_stuck {
@@ -142,11 +149,12 @@ impl Hunt {
             }
             if self.seeds > 1 && self.remarked_seeds > 0 {
                 let count = self.remarked_seeds;
-                opening += &format!(" The checker has a remark on {count} of them, first this:");
+                opening += &format!(" The checker has a remark on {count} of them, such as this:");
             }
             paragraphs.push(opening);
         }
         paragraphs.extend(self.run.iter().flat_map(SavedRun::paragraphs));
+        paragraphs.push(gaps::text(&self.gaps));
         paragraphs.retain(|paragraph| !paragraph.is_empty());
         paragraphs.join("\n\n")
     }
@@ -159,9 +167,12 @@ impl Hunt {
         report["verdict"] = self.verdict().name().into();
         report["hunt"] = json!({
             "tested": Vec::from_iter(self.parts.iter().filter(|it| it.1).map(|it| it.0)),
+            "leftOut": gaps::json(&self.gaps),
             "seeds": self.seeds,
             "seed": run.map(|run| run.outcome.plan.seed),
             "failure": run.and_then(|run| run.outcome.failure()),
+            "details": run.map(|run| Vec::from_iter(run.outcome.after("hunt detail: "))),
+            "advice": run.and_then(|run| run.outcome.after("hunt advice: ").next()),
             "steps": run.map(|run| Vec::from_iter(run.outcome.story().into_iter().map(str::trim))),
             "trace": run.map(|run| run.file.to_string_lossy()),
             "replays": run.map(|run| run.replays),
@@ -210,7 +221,9 @@ impl SavedRun {
     fn headline(&self) -> String {
         let (outcome, seed) = (&self.outcome, self.outcome.plan.seed);
         let details = outcome.after("hunt detail: ").map(|detail| format!("\n  {detail}"));
-        let failure = outcome.failure().map(|it| format!("{it}.{}", String::from_iter(details)));
+        let advice = outcome.after("hunt advice: ").map(|advice| format!("\n{advice}"));
+        let details = String::from_iter(details.chain(advice));
+        let failure = outcome.failure().map(|it| format!("{it}.{details}"));
         match outcome.symptom() {
             Some(Symptom::Broken(rule)) => {
                 let later = failure.map(|it| format!("\nThe run ends in a failure too: {it}"));

@@ -1,7 +1,8 @@
 //! Compiles a lab with the simulator in `go/`, and runs it. Each run is a process of its own.
 
+use crate::gaps::{Gap, PARTS};
 use crate::options::Options;
-use crate::outcome::{self, Outcome};
+use crate::outcome::{self, Outcome, Symptom};
 use crate::plan::Plan;
 use crate::work_dir::WorkDir;
 use serde_json::{Value, json};
@@ -15,22 +16,36 @@ macro_rules! sources {
     ($($path:literal),*) => { [$(($path, include_str!(concat!("../../../go/", $path)))),*] };
 }
 
-const SOURCES: [(&str, &str); 14] = sources![
+const SOURCES: &[(&str, &str)] = &sources![
     "prepare/main.go",
+    "prepare/module.go",
     "prepare/rewrite.go",
+    "huntsim/answer.go",
     "huntsim/faults.go",
+    "huntsim/fields.go",
+    "huntsim/guess.go",
+    "huntsim/guess_messages.go",
+    "huntsim/guess_state.go",
+    "huntsim/layout.go",
     "huntsim/library.go",
     "huntsim/messages.go",
     "huntsim/names.go",
     "huntsim/network.go",
     "huntsim/node.go",
+    "huntsim/patience.go",
+    "huntsim/places.go",
     "huntsim/probe.go",
+    "huntsim/record.go",
     "huntsim/report.go",
     "huntsim/run.go",
+    "huntsim/service.go",
     "huntsim/state.go",
     "huntsim/sync.go",
     "huntsim/task.go"
 ];
+
+/// A run without faults that breaks this many rules has more likely been misread.
+const DOUBTFUL_RULES: usize = 3;
 
 /// A compiled lab.
 pub(crate) struct Lab<'a> {
@@ -38,6 +53,7 @@ pub(crate) struct Lab<'a> {
     work: WorkDir,
     /// What the probe has found out about the lab. Each run gets it back.
     findings: Value,
+    pub gaps: Vec<Gap>,
 }
 
 fn unpack_sources() -> io::Result<WorkDir> {
@@ -63,19 +79,48 @@ impl<'a> Lab<'a> {
         let prepare = work.path().join("prepare/prepare");
         let mut build = work.command("go");
         build.args(["build", "-race=false", "-ldflags=-s -w", "-o"]).arg(&prepare);
-        build.args(["main.go", "rewrite.go"]);
+        build.args(["main.go", "module.go", "rewrite.go"]);
         succeed(build.current_dir(work.path().join("prepare")))?;
         succeed(work.command(prepare).arg(dir).arg(work.path()))?;
-        Ok(Self { options, work, findings: json!({}) })
+        Ok(Self { options, work, findings: json!({}), gaps: Vec::new() })
     }
 
-    /// Finds out how far the lab has got. If the probe crashes, that is left to the seeds.
+    /// Finds out how far the lab has got, and what can be read from it.
     pub(crate) fn probe(&mut self) -> Result<(), String> {
-        let output = self.execute(&json!({ "Probe": true, "Names": self.options.names }))?;
+        let (names, allowed) = (&self.options.names, &self.options.allowed);
+        let output = self.execute(&json!({ "Probe": true, "Names": names, "Allowed": allowed }))?;
         let line = output.lines().rev().find_map(|line| line.strip_prefix("hunt probe: "));
-        self.findings = line.and_then(|line| line.parse().ok()).unwrap_or_else(|| json!({}));
-        // Any run asks for the names that these parts need.
-        self.trace(&Plan { stop_ms: Some(1), ..Plan::default() }).map(drop)
+        let Some(findings) = line.and_then(|line| line.parse().ok()) else {
+            let text = "The lab has crashed before the hunt could read it. Correct that first.";
+            self.gaps.push(Gap { part: PARTS[1].to_owned(), text: text.to_owned() });
+            return Ok(());
+        };
+        self.findings = findings;
+        self.gaps = Gap::list(&self.findings["Gaps"]);
+        if self.options.seed == Some(0) { Ok(()) } else { self.try_layout() }
+    }
+
+    /// The probe has tested each guess by itself. This tests them together, on a run without faults.
+    fn try_layout(&mut self) -> Result<(), String> {
+        let trial = self.run(Plan::default())?;
+        let violations = trial.report().map_or(&[][..], |report| &report.violations);
+        if violations.len() < DOUBTFUL_RULES {
+            self.gaps.extend(trial.gap);
+            return Ok(());
+        }
+        let rules = Vec::from_iter(violations.iter().map(|it| it.rule.id())).join(", ");
+        for part in PARTS {
+            if self.run_without(Plan::default(), Some(part))?.symptom().is_none() {
+                let text = format!(
+                    "As the hunt reads the lab, a run without faults breaks {rules}, although its \
+                     services see nothing wrong. Add --seed 0 to see that run, and correct what \
+                     is misread with --name."
+                );
+                self.gaps.push(Gap { part: part.to_owned(), text });
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// The parts of Raft, and whether the lab has each.
@@ -89,21 +134,37 @@ impl<'a> Lab<'a> {
         ]
     }
 
-    /// Returns the output of a run.
-    pub(crate) fn trace(&self, plan: &Plan) -> Result<String, String> {
-        self.execute(&json!({
-            "Lab": self.findings,
-            "Names": self.options.names,
+    /// Makes a run, and checks it. If the checker refuses the trace, the lab has been misread, so
+    /// the run is repeated with less of it.
+    pub(crate) fn run(&self, plan: Plan) -> Result<Outcome, String> {
+        let mut outcome = self.run_without(plan, None)?;
+        for part in PARTS {
+            if outcome.symptom() != Some(Symptom::Unreadable) {
+                break;
+            }
+            let cause = outcome.suite.map_or_else(|error| error.message, |suite| suite.text());
+            let text = format!(
+                "What the hunt reads from the lab makes no sense in some runs ({cause}). Correct \
+                 what is misread with --name."
+            );
+            outcome = self.run_without(outcome.plan, Some(part))?;
+            outcome.gap = Some(Gap { part: part.to_owned(), text });
+        }
+        Ok(outcome)
+    }
+
+    fn run_without(&self, plan: Plan, part: Option<&str>) -> Result<Outcome, String> {
+        let mut layout = self.findings.clone();
+        let parts = self.gaps.iter().map(|gap| &*gap.part).chain(part);
+        layout["Gaps"] = parts.map(|part| json!({ "Part": part })).collect();
+        let trace = self.execute(&json!({
+            "Lab": layout,
+            "Allowed": self.options.allowed,
             "Seed": plan.seed,
             "Variant": plan.variant,
             "Steps": plan.steps,
             "StopMs": plan.stop_ms,
-        }))
-    }
-
-    /// Makes a run, and checks it.
-    pub(crate) fn run(&self, plan: Plan) -> Result<Outcome, String> {
-        let trace = self.trace(&plan)?;
+        }))?;
         Ok(Outcome::check(plan, trace, &self.options.allowed))
     }
 
@@ -129,6 +190,8 @@ impl<'a> Lab<'a> {
         if !output.status.success() {
             text.truncate(text.rfind('\n').map_or(0, |end| end + 1));
             let errors = String::from_utf8_lossy(&output.stderr);
+            text += "hunt advice: Go's runtime has ended the run. Look for a function that calls \
+                     itself without end, or for an exit in a package of yours.\n";
             text += &outcome::crash_line(&errors, &output.status.to_string());
         }
         Ok(text)

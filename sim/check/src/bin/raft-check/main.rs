@@ -8,6 +8,7 @@
     reason = "the simulation runs in the lab's process, and this program only drives it"
 )]
 
+mod gaps;
 mod hunt;
 mod lab;
 mod options;

@@ -17,9 +17,10 @@ more.
 
   --go DIR              the directory that has raft.go
   --for DURATION        how long to search, such as 90s or 10m [default: 1m]
-  --seed N              run only this seed, and save its trace even if it passes
+  --seed N              run only this seed, and save its trace even if it passes; 0 has no faults
   --name VARIABLE=NAME  say which name stands for a variable of Figure 2, such as
-                        currentTerm=epoch; the hunt asks for those that it needs; may be repeated
+                        currentTerm=epoch; the report lists those that would add rules; may be
+                        repeated
   --allow RULE          do not report this rule or remark; may be repeated
   --json                print the result as one JSON object
 
@@ -28,6 +29,9 @@ Exit code:
   1   a run breaks a rule
   2   the lab does not compile or cannot be run, or the arguments are wrong
   3   no rule is broken, but a run panics, deadlocks or does not recover from its faults";
+
+/// The simulator's own findings that `--allow` accepts, as `go/huntsim/report.go` names them.
+const FAILURES: [&str; 2] = ["shared-entries", "lower-case-field"];
 
 pub(crate) struct Options {
     pub dir: PathBuf,
@@ -70,7 +74,14 @@ impl Options {
                     let name = name.strip_prefix("rf.").unwrap_or(name);
                     names.entry(variable.to_owned()).or_default().push(name.to_owned());
                 }
-                _ => allowed.push(rule_id(&text).map_err(|error| error.message)?),
+                _ => {
+                    match FAILURES.iter().find(|id| **id == text) {
+                        Some(id) => allowed.push(*id),
+                        None => allowed.push(rule_id(&text).map_err(|error| {
+                            format!("{}, {}", error.message, FAILURES.join(", "))
+                        })?),
+                    }
+                }
             }
         }
         if seed.is_some() && duration.is_some() {

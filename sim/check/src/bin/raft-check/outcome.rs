@@ -1,5 +1,6 @@
 //! What one run of a lab has shown.
 
+use crate::gaps::Gap;
 use crate::plan::Plan;
 use raft_kv_check::{ParseError, Report, Rule, Suite, Verdict};
 
@@ -9,6 +10,8 @@ pub(crate) struct Outcome {
     pub trace: String,
     /// A run that fails before its first state has no trace to check.
     pub suite: Result<Suite, ParseError>,
+    /// What had to be left out of this run, besides the gaps of all runs.
+    pub gap: Option<Gap>,
 }
 
 /// What two runs share if they fail in the same way.
@@ -24,7 +27,7 @@ pub(crate) enum Symptom {
 impl Outcome {
     pub(crate) fn check(plan: Plan, trace: String, allowed: &[&str]) -> Self {
         let suite = Suite::check(&[(&file_name(plan.seed), &trace)], allowed);
-        Self { plan, trace, suite }
+        Self { plan, trace, suite, gap: None }
     }
 
     pub(crate) fn report(&self) -> Option<&Report> {
@@ -37,6 +40,7 @@ impl Outcome {
             return Some(Symptom::Broken(first.rule));
         }
         match (self.failure(), &self.suite) {
+            (_, Err(error)) if error.place.is_some() => Some(Symptom::Unreadable),
             (Some(message), _) => Some(Symptom::Failed(message.replace(char::is_numeric, ""))),
             (None, Ok(suite)) if suite.verdict() == Verdict::Ok => None,
             (None, _) => Some(Symptom::Unreadable),

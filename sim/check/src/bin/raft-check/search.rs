@@ -1,8 +1,10 @@
 //! Runs seeds on all cores until one fails.
 
+use crate::gaps::Gap;
 use crate::lab::Lab;
 use crate::outcome::Outcome;
 use crate::plan::Plan;
+use raft_kv_check::Cause;
 use std::io::{self, IsTerminal as _};
 use std::num::NonZero;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,9 +21,11 @@ pub(crate) struct Search {
     pub seeds: u64,
     /// The lowest seed that has failed.
     pub failure: Option<Outcome>,
-    /// How many seeds have passed with a remark, and the lowest of them.
+    /// How many seeds have passed with a remark, and the lowest of those with the likeliest cause.
     pub remarked_seeds: u64,
     pub remarked: Option<Outcome>,
+    /// The first thing that had to be left out of a single run.
+    pub gap: Option<Gap>,
 }
 
 impl Search {
@@ -59,16 +63,22 @@ impl Search {
 
     fn add(&mut self, outcome: Outcome) {
         self.seeds += 1;
-        let lowest = if outcome.symptom().is_some() {
-            &mut self.failure
-        } else if outcome.report().is_some_and(|report| !report.remarks.is_empty()) {
-            self.remarked_seeds += 1;
-            &mut self.remarked
-        } else {
-            return;
+        self.gap = self.gap.take().or_else(|| outcome.gap.clone());
+        // Among thousands of runs with delays, some have a streak of split votes by bad luck.
+        let cause = |of: &Outcome| {
+            let causes = of.report()?.remarks.iter().map(|remark| remark.cause);
+            causes.filter(|cause| *cause != Cause::SplitVotes).min()
         };
-        if lowest.as_ref().is_none_or(|known| outcome.plan.seed < known.plan.seed) {
-            *lowest = Some(outcome);
+        if outcome.symptom().is_some() {
+            if self.failure.as_ref().is_none_or(|known| outcome.plan.seed < known.plan.seed) {
+                self.failure = Some(outcome);
+            }
+        } else if cause(&outcome).is_some() {
+            self.remarked_seeds += 1;
+            let rank = |of: &Outcome| (cause(of), of.plan.seed);
+            if self.remarked.as_ref().is_none_or(|known| rank(&outcome) < rank(known)) {
+                self.remarked = Some(outcome);
+            }
         }
     }
 }
