@@ -115,7 +115,7 @@ func (i *inquiry) guessTerms(part string, clues []clue) {
 	i.Term = i.layout.answer(request)
 	var refusals []clue
 	for _, it := range callsOf(i.handler.Name, seen.stale) {
-		refusals = append(refusals, clue{it.reply, seen.reigns[1].term})
+		refusals = append(refusals, clue{it.reply, seen.refuserTerm})
 	}
 	reply := numberQuestion("term", "", "", i.replies, refusals)
 	reply.isEvident = isNamedAlike

@@ -148,7 +148,8 @@ func (l *layout) guessLog(states []*record) *trueLog {
 	termOf := map[int]int{}
 	for _, it := range leaders {
 		for _, command := range it.reign.commands {
-			if termOf[command] = it.term; it.reign == last.reign || world.indexes[command] > 0 {
+			// The last leader must have its own commands and the applied ones, and may have the others.
+			if termOf[command] = it.term; it.reign == last.reign || world.applied[world.indexes[command]] == command {
 				commands = append(commands, command)
 			}
 		}
@@ -160,7 +161,9 @@ func (l *layout) guessLog(states []*record) *trueLog {
 		hasSent := func(it *exchange) bool {
 			return all(commandsIn(it.args), func(sent int) bool { return slices.Contains(it.sender.columns[path].values, sent) })
 		}
-		return slices.Equal(where(last.columns[path].values, isCommand), commands) && all(last.reign.busy, hasSent)
+		stored := where(last.columns[path].values, isCommand)
+		isStored := func(command int) bool { return slices.Contains(stored, command) }
+		return slices.IsSorted(stored) && all(commands, isStored) && all(last.reign.busy, hasSent)
 	}
 	if len(world.settings.Names["commands"]) > 0 {
 		q.variable = "commands"
@@ -170,6 +173,9 @@ func (l *layout) guessLog(states []*record) *trueLog {
 	}
 	list := listOf(l.Commands.Path)
 	stored := last.columns[l.Commands.Path].values
+	if slices.ContainsFunc(stored, isCommand) {
+		commands = where(stored, isCommand)
+	}
 	dummies := 0
 	for path, initial := range seen.initial.columns {
 		if listOf(path) == list {
@@ -202,7 +208,8 @@ func (l *layout) guessLog(states []*record) *trueLog {
 	q.fits = func(path string, _ int) bool {
 		terms := last.columns[path].values
 		return len(terms) == len(stored) && all(commands, func(command int) bool {
-			return column{l.FirstIndex, terms}.of(log.indexes[command]) == termOf[command]
+			term, isKnown := termOf[command]
+			return !isKnown || column{l.FirstIndex, terms}.of(log.indexes[command]) == term
 		})
 	}
 	if l.Terms = l.answer(q); l.Terms == nil {

@@ -71,7 +71,7 @@ func methodSite(name string) *site {
 
 var (
 	knownPlaces = map[stack][]string{}
-	lockWrapper = regexp.MustCompile(`(?i) in (\w*[^bc\W])?(lock(ed)?|acquire|release|enter|leave)(\w*[^d])?$`)
+	lockWrapper = regexp.MustCompile(`(?i) in (\w*[^bc\W])?(lock|acquire|release|enter|leave)(\w*[^d])?$`)
 )
 
 func (s *site) places() []string {

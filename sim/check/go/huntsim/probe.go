@@ -26,6 +26,8 @@ type evidence struct {
 	reigns  []*reign
 	// Requests that no correct node accepts: those of a past term, and one that is beyond the log.
 	stale, unmatched []*exchange
+	// The term of the node that has got them.
+	refuserTerm int
 
 	// The leader around its call of Snapshot, and the last command in that snapshot.
 	beforeSnapshot, afterSnapshot *record
@@ -184,6 +186,7 @@ func probeRefusals(first, second *reign) {
 	follower := world.nodes[3-first.leader-second.leader]
 	deliver := func(model *exchange, args reflect.Value) (delivered []*exchange) {
 		follower.ask(model.method, func() {
+			seen.refuserTerm, _ = follower.getState()
 			h := world.handlers[model.method]
 			reply := h.newReply()
 			h.run(follower, args, reply)

@@ -101,6 +101,9 @@ func failAt(where stack, format string, values ...any) {
 	for _, caller := range places[min(1, len(places)):] {
 		fmt.Fprintf(output, "hunt detail: called from %s\n", caller)
 	}
+	if task := Current(); task != nil && task.origin.place() != "" {
+		fmt.Fprintf(output, "hunt detail: its goroutine was started at %s\n", task.origin.place())
+	}
 	fail("%s%s", fmt.Sprintf(format, values...), prefixed(", at ", append(places, "")[0]))
 }
 
