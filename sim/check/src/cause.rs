@@ -69,8 +69,8 @@ causes! {
      also without entries. The interval must be well below the election timeout.";
 
     MatchTooHigh, "match-too-high", "Figure 2, Leaders", "log-replication",
-    "Set matchIndex from the request that succeeded. Your own log and snapshot may have moved on \
-     during the call, and nextIndex then skips entries that the follower lacks.";
+    "Set matchIndex from the request that succeeded. Your own log and snapshot may have moved \
+     on during the call, and nextIndex then skips entries that the follower lacks.";
 
     NextIndexPastLog, "next-index", "Figure 2, State on leaders", "log-replication",
     "nextIndex is at most the leader's last index plus 1. Compute it from the request that \

@@ -308,7 +308,8 @@ func (s step) repeatRefusedRequest() {
 	}
 	s.isolate(n)
 	s.say("Node %d gets a RequestVote that it has refused again and again, until it starts an election.", n.id)
-	for term, deadline := n.view.term, time.Now().Add(silenceMax); n.isUp && n.view.term == term && time.Now().Before(deadline); {
+	term, deadline := n.view.term, time.Now().Add(silenceMax)
+	for n.isUp && n.view.term == term && time.Now().Before(deadline) {
 		spawn(nil, func() {
 			if n.isUp {
 				n.refusal()

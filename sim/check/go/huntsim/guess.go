@@ -16,11 +16,12 @@ import (
 // guessLayout fills in the layout from the evidence so far.
 func guessLayout() {
 	l := &world.layout
-	*l = layout{HasLog: l.HasLog, HasPersistence: l.HasPersistence, HasSnapshots: l.HasSnapshots, WrapsSnapshot: l.WrapsSnapshot}
+	*l = layout{HasLog: l.HasLog, HasPersistence: l.HasPersistence, HasSnapshots: l.HasSnapshots,
+		WrapsSnapshot: l.WrapsSnapshot}
 	defer func() {
 		// Reflection can meet any type, and the hunt must run all the same.
 		if cause := recover(); cause != nil {
-			l.Gaps = append(l.Gaps, gap{partMessages, fmt.Sprintf("The hunt has failed to read the lab (%v). Please report that.", cause)})
+			l.lack(partMessages, "The hunt has failed to read the lab (%v). Please report that.", cause)
 		}
 	}()
 	if seen.initial == nil {
@@ -152,7 +153,11 @@ func isPlainNumber(kind reflect.Type) bool {
 // suggestionsMax limits the fields that a message lists.
 const suggestionsMax = 12
 
-// addGap says why a question has no answer. `doubted` is a field that has only the right name, or "".
+func (l *layout) lack(part, format string, values ...any) {
+	l.Gaps = append(l.Gaps, gap{part, fmt.Sprintf(format, values...)})
+}
+
+// addGap says why a question has no answer. `doubted` is a field with only the right name, or "".
 func (l *layout) addGap(q question, reason, doubted string) {
 	if q.part == "" {
 		return
@@ -168,7 +173,7 @@ func (l *layout) addGap(q question, reason, doubted string) {
 	} else if doubted != "" {
 		advice = fmt.Sprintf("If that is a mistake in the lab, add --name %s=%s to use it all the same.", q.variable, doubted)
 	}
-	l.Gaps = append(l.Gaps, gap{q.part, fmt.Sprintf("The hunt cannot read %s, because %s. %s", q.variable, reason, advice)})
+	l.lack(q.part, "The hunt cannot read %s, because %s. %s", q.variable, reason, advice)
 }
 
 // A clue is a record in which the true value of a variable is known.

@@ -16,7 +16,7 @@ const (
 	appendName  = `.*(append|replicat|entr|heartbeat).*`
 )
 
-// methodFor returns the handler of one kind of RPC, or "". What a call carries goes before its name.
+// methodFor returns the handler of one kind of RPC, or "". What it carries goes before its name.
 func methodFor(kind string) string {
 	if given := world.settings.Names[kind]; len(given) > 0 {
 		return given[0]
@@ -91,7 +91,8 @@ type inquiry struct {
 
 func (l *layout) inquire(kind, method string) *inquiry {
 	h := world.handlers[method]
-	i := &inquiry{&rpc{Kind: kind}, l, h, callsOf(method, seen.calls), []*record{h.emptyRecord(1)}, []*record{h.emptyRecord(2)}}
+	i := &inquiry{&rpc{Kind: kind}, l, h, callsOf(method, seen.calls),
+		[]*record{h.emptyRecord(1)}, []*record{h.emptyRecord(2)}}
 	for _, it := range i.calls {
 		if i.args = append(i.args, it.args); it.reply != nil {
 			i.replies = append(i.replies, it.reply)
@@ -157,9 +158,10 @@ func (l *layout) guessMessages(log *trueLog) {
 	main := l.inquire("AppendEntries", entries)
 	main.guessAppend(log)
 	if log != nil && l.HasSnapshots {
+		isKnown := func(it *exchange) bool { return l.RPCs[it.method] != nil }
 		if world.handlers[snapshot] != nil && snapshot != entries {
 			l.inquire("InstallSnapshot", snapshot).guessInstall(log, main)
-		} else if snapshot == entries || slices.ContainsFunc(seen.calls, func(it *exchange) bool { return l.RPCs[it.method] == nil }) {
+		} else if snapshot == entries || !all(seen.calls, isKnown) {
 			lacks(partSnapshots, "InstallSnapshot")
 		}
 	}
@@ -213,7 +215,9 @@ func (i *inquiry) guessVote(log *trueLog) {
 // guessConsent finds the field of a reply that says yes: a flag, or a code that no refusal has.
 func (i *inquiry) guessConsent(variable, part string, consents []*record, refusals []*exchange) {
 	q := question{variable: variable, owner: pointee(i.handler.Type.In(2)).Name(), part: part, records: i.replies}
-	q.paths = where(pathsIn(i.replies, keysOf), func(path string) bool { return i.ReplyTerm == nil || path != i.ReplyTerm.Path })
+	q.paths = where(pathsIn(i.replies, keysOf), func(path string) bool {
+		return i.ReplyTerm == nil || path != i.ReplyTerm.Path
+	})
 	codesIn := func(path string) (codes []string) {
 		for _, it := range consents {
 			if !slices.Contains(codes, it.keys[path]) {
@@ -224,7 +228,9 @@ func (i *inquiry) guessConsent(variable, part string, consents []*record, refusa
 	}
 	// A flag with a usual name is not doubted because the lab accepts what it should refuse.
 	isPlainFlag := func(path string) bool {
-		isNamed := slices.ContainsFunc(spellings[variable], func(it string) bool { return it != statusCode && matches(it, nameOf(path)) })
+		isNamed := slices.ContainsFunc(spellings[variable], func(it string) bool {
+			return it != statusCode && matches(it, nameOf(path))
+		})
 		return q.typeOf(path).Kind() == reflect.Bool && (isNamed || isGiven(variable, path)) &&
 			(len(consents) == 0 || slices.Contains(codesIn(path), "true"))
 	}
@@ -326,8 +332,8 @@ func (i *inquiry) guessAppend(log *trueLog) {
 	}
 	i.Commit = l.answer(commit)
 
-	q := question{variable: "entries", owner: commit.owner, part: partLog, records: i.args, paths: pathsIn(i.args, columnsOf),
-		isEvident: always, naming: listOf}
+	q := question{variable: "entries", owner: commit.owner, part: partLog, records: i.args,
+		paths: pathsIn(i.args, columnsOf), isEvident: always, naming: listOf}
 	q.fits = func(path string, _ int) bool {
 		// An entry has its term where those of the log have it, unless the evidence shows another place.
 		_, inEntry, _ := strings.Cut(l.Terms.Path, "[]")
@@ -408,6 +414,7 @@ func (i *inquiry) guessOther(log *trueLog, main *inquiry) {
 	}
 	if i.Commit = byName("leaderCommit", main.Commit.Shift); isHeartbeat {
 		i.Index, i.IndexTerm = byName("prevLogIndex", main.Index.Shift), byName("prevLogTerm", 0)
-		i.HasLooseHeartbeats = (i.Index != nil || i.Commit != nil) && (i.Consent == nil || i.Commit == nil || !i.describesLog(log))
+		i.HasLooseHeartbeats = (i.Index != nil || i.Commit != nil) &&
+			(i.Consent == nil || i.Commit == nil || !i.describesLog(log))
 	}
 }

@@ -140,7 +140,7 @@ func (l *layout) guessVote(states []*record) {
 func (l *layout) guessLog(states []*record) *trueLog {
 	leaders := where(seen.samples, func(it sample) bool { return it.isLeader && it.reign != nil })
 	if len(leaders) == 0 {
-		l.Gaps = append(l.Gaps, gap{partLog, "The hunt cannot read the log, because no leader has lasted in a run without faults."})
+		l.lack(partLog, "The hunt cannot read the log, because no leader has lasted without faults. Correct that first.")
 		return nil
 	}
 	last := leaders[len(leaders)-1]
@@ -252,7 +252,7 @@ func (l *layout) guessSnapshot(log *trueLog) {
 	before, after := seen.beforeSnapshot, seen.afterSnapshot
 	index, isKnown := log.indexes[seen.snapshotCommand]
 	if after == nil || !isKnown || index >= len(log.terms) {
-		l.Gaps = append(l.Gaps, gap{partSnapshots, "The hunt cannot read snapshots, because Snapshot has not returned."})
+		l.lack(partSnapshots, "The hunt cannot read snapshots, because Snapshot has not returned. Correct that first.")
 		return
 	}
 	dropped := len(before.columns[l.Terms.Path].values) - len(after.columns[l.Terms.Path].values)

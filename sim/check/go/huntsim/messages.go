@@ -118,7 +118,8 @@ func (r *rpc) describeRequest(method string, args reflect.Value) request {
 	case described.kind == "AppendEntries":
 		// A heartbeat without these fields stands for a request at index 0, which fits every log.
 		described.lastIndex = index + len(terms)
-		line = fmt.Appendf(line, `,"prevLogIndex":%d,"prevLogTerm":%d,"leaderCommit":%d,"entries":[`, index, term, r.Commit.count(args))
+		line = fmt.Appendf(line, `,"prevLogIndex":%d,"prevLogTerm":%d,"leaderCommit":%d,"entries":[`,
+			index, term, r.Commit.count(args))
 		for _, term := range terms {
 			line = append(strconv.AppendInt(line, int64(max(term, 0)), 10), ',')
 		}
@@ -130,8 +131,8 @@ func (r *rpc) describeRequest(method string, args reflect.Value) request {
 	return described
 }
 
-// describeReply also returns the reply's term, and whether it says yes. One without a field for that
-// does if its sender is in the request's term.
+// describeReply also returns the reply's term, and whether it says yes. One without a field for
+// that does if its sender is in the request's term.
 func (r *rpc) describeReply(to request, reply reflect.Value, senderTerm int) (fields string, term int, agrees bool) {
 	if term = to.term; r.ReplyTerm != nil {
 		term = r.ReplyTerm.count(reply)

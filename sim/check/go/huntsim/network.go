@@ -85,8 +85,10 @@ func Call(end any, method string, args, reply any) bool {
 	task.park()
 	task.work, task.isBusy = 0, false
 	if !slices.EqualFunc(lists, listsAtFirst, bytes.Equal) && !isAllowed(sharedEntries) {
-		advise("Copy the entries out of the log while you hold the lock. To go on without that, pass --allow " + sharedEntries + ".")
-		fmt.Fprintf(output, "hunt detail: the log was last written at %s\n", cmp.Or(c.from.logWrittenAt.trail(), "an unknown place"))
+		advise("Copy the entries out of the log while you hold the lock. " +
+			"To go on without that, pass --allow " + sharedEntries + ".")
+		fmt.Fprintf(output, "hunt detail: the log was last written at %s\n",
+			cmp.Or(c.from.logWrittenAt.trail(), "an unknown place"))
 		failAt(here.calls, "%s overwrites the entries of a request during its call, which is a data race", task.subject())
 	}
 	if !c.reply.IsValid() {

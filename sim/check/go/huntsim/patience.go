@@ -4,9 +4,9 @@ package huntsim
 
 // Tells a node that ignores a higher term from one that has not got to it yet.
 //
-// The checker blames a node that is unchanged after three such messages. A lab may pass them through
-// a queue, and the simulator itself delays goroutines. So the network holds the next one back until
-// the node has stepped down, or has had the time to and has nothing left to do.
+// The checker blames a node that is unchanged after three such messages. A lab may pass them
+// through a queue, and the simulator itself delays goroutines. So the network holds the next one
+// back until the node has stepped down, or has had the time to and has nothing left to do.
 
 import "time"
 

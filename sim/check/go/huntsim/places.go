@@ -103,7 +103,8 @@ func (s *site) trail() string {
 	}
 	var trail, functions []string
 	for _, place := range append(slices.Clip(s.places()), s.origin.place()) {
-		if _, function, _ := strings.Cut(place, " in "); place != "" && !slices.Contains(functions, function) && len(trail) < trailMax {
+		_, function, _ := strings.Cut(place, " in ")
+		if place != "" && !slices.Contains(functions, function) && len(trail) < trailMax {
 			trail, functions = append(trail, place), append(functions, function)
 		}
 	}

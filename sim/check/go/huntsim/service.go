@@ -66,7 +66,8 @@ func (n *node) propose(accepted func(command, index int)) {
 			n.checkIndex(command, index, methodSite("Start"))
 		}
 		if !world.layout.IsRenumbered {
-			n.write("propose", fmt.Sprintf(`,"index":%d,"term":%d,"command":%d`, index, term, command), methodSite("Start").trail())
+			n.write("propose", fmt.Sprintf(`,"index":%d,"term":%d,"command":%d`, index, term, command),
+				methodSite("Start").trail())
 		}
 		if accepted != nil {
 			accepted(command, index)
@@ -80,7 +81,8 @@ func (n *node) checkIndex(command, index int, where *site) {
 	told, isTold := world.indexes[command]
 	isJudged := !world.isProbe && (world.layout.Terms == nil || world.layout.IsRenumbered) && !isAllowed("start-index")
 	if isJudged && isTold && told != index {
-		advise("Start and each ApplyMsg must give a command the same index, also after a snapshot. To go on without that, pass --allow start-index.")
+		advise("Start and each ApplyMsg must give a command the same index, also after a snapshot. " +
+			"To go on without that, pass --allow start-index.")
 		fmt.Fprintf(output, "hunt detail: Start is at %s\n", methodSite("Start").place())
 		failAt(where.calls, "Node %d gives a command the index %d, but a service has been told %d", n.id, index, told)
 	}
@@ -168,10 +170,12 @@ func (n *node) restore(snapshot []byte, claimed int, sender *site) {
 	var index int
 	if gob.NewDecoder(bytes.NewReader(snapshot)).Decode(&index) != nil || !bytes.HasPrefix(snapshot, snapshotUpTo(index)) {
 		advise("Pass the bytes that Snapshot has got to each later save and to InstallSnapshot, also after a restart.")
-		failAt(sender.calls, "Node %d gave its service a snapshot of %d bytes, which no service has made", n.id, len(snapshot))
+		failAt(sender.calls, "Node %d gave its service a snapshot of %d bytes, which no service has made",
+			n.id, len(snapshot))
 	} else if claimed != absent && claimed != index {
 		advise("Change a snapshot and its index together, and read both under one lock.")
-		failAt(sender.calls, "Node %d gave its service the snapshot up to entry %d, but with SnapshotIndex %d", n.id, index, claimed)
+		failAt(sender.calls, "Node %d gave its service the snapshot up to entry %d, but with SnapshotIndex %d",
+			n.id, index, claimed)
 	}
 	n.applied = index
 	if world.layout.IsRenumbered {
@@ -186,7 +190,7 @@ func isApplied(command int) bool {
 	return world.applied[index] == command && all(reachable(), func(n *node) bool { return n.applied >= index })
 }
 
-// awaitLeader asks the nodes as the course's tester does, and returns the leader of the latest term.
+// awaitLeader asks the nodes as the course's tester does, and returns the latest leader and its term.
 func awaitLeader() (*node, int) {
 	var leader *node
 	latest := 0

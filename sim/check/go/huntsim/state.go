@@ -4,8 +4,8 @@ package huntsim
 
 // Follows a node's state, and writes it to the trace.
 //
-// The state is read after each assignment, which shows where each variable was written. It goes into
-// the trace only when its writer has finished a step, because until then it may be half changed.
+// The state is read after each assignment, which shows where each variable was written. It goes
+// into the trace only when its writer has finished a step, because until then it may be half changed.
 
 import (
 	"bytes"
@@ -23,7 +23,8 @@ type state struct {
 }
 
 // The variables whose writers are told apart, as the trace names them.
-var variables = [...]string{"role", "term", "votedFor", "log", "commitIndex", "matchIndex", "nextIndex", "snapshotBytes"}
+var variables = [...]string{"role", "term", "votedFor", "log", "commitIndex", "matchIndex", "nextIndex",
+	"snapshotBytes"}
 
 // writes has a site for each of the variables.
 type writes [len(variables)]*site
@@ -100,7 +101,8 @@ func (n *node) notice(t *Task) {
 	if d.isRead {
 		here := t.site()
 		for position, isChanged := range [len(variables)]bool{now.role != d.role, now.term != d.term, now.vote != d.vote,
-			isLogChanged, now.commit != d.commit, now.match != d.match, now.next != d.next, now.snapshotBytes != d.snapshotBytes} {
+			isLogChanged, now.commit != d.commit, now.match != d.match, now.next != d.next,
+			now.snapshotBytes != d.snapshotBytes} {
 			if isChanged && here != nil {
 				if d.writes[position] = here; n.unsaved[position] == nil {
 					n.unsaved[position] = here

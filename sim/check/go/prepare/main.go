@@ -51,8 +51,10 @@ func prepare(dir, work string) error {
 	if dir, err = intoModule(dir, work); err != nil {
 		return fmt.Errorf("the lab in %s does not compile; correct this error:\n%w", named, err)
 	}
-	buildErr := build(dir, work)
-	if buildErr == nil {
+	// The student's other packages may share a lock with one that is not simulated, or use what the
+	// simulator cannot rewrite. Most labs run without them too.
+	buildErr := build(dir, work, true)
+	if buildErr == nil || build(dir, work, false) == nil {
 		return nil
 	}
 	// The compiler's words about the unchanged files are the clearest.
@@ -94,7 +96,7 @@ func list(dir, pattern string) (listed goPackage, err error) {
 	return listed, err
 }
 
-func build(dir, work string) error {
+func build(dir, work string, withHelpers bool) error {
 	lab, err := list(dir, ".")
 	if err != nil {
 		return err
@@ -111,7 +113,7 @@ func build(dir, work string) error {
 	}
 	files := &overlay{work, map[string]string{}}
 	if err := errors.Join(files.addSimulator(lab), files.addLabrpc(lab, labrpc),
-		files.addLab(lab)); err != nil {
+		files.addLab(lab, withHelpers)); err != nil {
 		return err
 	}
 	encoded, err := json.Marshal(files)
@@ -159,7 +161,7 @@ func (o *overlay) addLabrpc(lab, labrpc goPackage) error {
 	return fmt.Errorf("%s has no method ClientEnd.Call; restore the course's labrpc", labrpc.Dir)
 }
 
-func (o *overlay) addLab(lab goPackage) error {
+func (o *overlay) addLab(lab goPackage, withHelpers bool) error {
 	for _, name := range slices.Concat(lab.TestGoFiles, lab.XTestGoFiles) {
 		o.Replace[filepath.Join(lab.Dir, name)] = ""
 	}
@@ -188,8 +190,10 @@ func (o *overlay) addLab(lab goPackage) error {
 			"raft.go", lab.Dir)
 	}
 	directories := []string{filepath.ToSlash(lab.Dir)}
-	if err := o.addHelpers(lab, &directories); err != nil {
-		return err
+	if withHelpers {
+		if err := o.addHelpers(lab, &directories); err != nil {
+			return err
+		}
 	}
 	test := fmt.Sprintf(`package %s
 import (huntTesting "testing"; huntsim "%s/huntsim")
@@ -198,14 +202,14 @@ func TestHunt(t *huntTesting.T) { huntsim.Run(t, Make, map[string]interface{}{%s
 	return o.add(filepath.Join(lab.Dir, "huntsim_test.go"), test)
 }
 
-// coursePackages are left as they are.
-const coursePackages = "labrpc labgob raftapi tester1"
+// The course's packages are left as they are.
+var coursePackage = regexp.MustCompile(`/(labrpc|labgob|raftapi|tester1)(/|$)`)
 
 // addHelpers simulates the student's other packages that `user` imports, such as one for timers,
 // and adds their directories to the list.
 func (o *overlay) addHelpers(user goPackage, directories *[]string) error {
 	for _, imported := range user.Imports {
-		if !strings.HasPrefix(imported, user.Module.Path+"/") || hasWord(coursePackages, path.Base(imported)) {
+		if !strings.HasPrefix(imported, user.Module.Path+"/") || coursePackage.MatchString(imported) {
 			continue
 		}
 		helper, err := list(user.Dir, imported)

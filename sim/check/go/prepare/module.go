@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// intoModule returns the lab's directory, or that of a copy in a module if the lab is in none. Until
-// 2020, the course had no go.mod, and a lab imported "../labrpc" or "labrpc".
+// intoModule returns the lab's directory, or that of a copy in a module if the lab is in none.
+// Until 2020, the course had no go.mod, and a lab imported "../labrpc" or "labrpc".
 func intoModule(dir, work string) (string, error) {
 	c := copier{from: filepath.Dir(dir), to: filepath.Join(work, "src"), copied: map[string]bool{}}
 	if !c.hasPackage("labrpc") || !c.lacksModule(dir) {

@@ -221,8 +221,8 @@ func mayBeField(target ast.Expr) bool {
 
 var plainName = regexp.MustCompile(`^[\pL_][\pL\d_.]*$`)
 
-// rangesOverChannel returns an expression that tells, since the types are not known here. It repeats
-// the loop's operand, so that must be a name which the loop does not hide.
+// rangesOverChannel returns an expression that tells, since the types are not known here. It
+// repeats the loop's operand, so that must be a name which the loop does not hide.
 func (f *source) rangesOverChannel(loop *ast.RangeStmt) string {
 	operand := f.original[f.offset(loop.X.Pos()):f.offset(loop.X.End())]
 	variable, hasVariable := loop.Key.(*ast.Ident)

@@ -1,8 +1,8 @@
 //! A follower's success that its log does not bear out, and whether its leader has believed it.
 //!
 //! A success need not mean what it does in Figure 2. Some leaders ignore that of a heartbeat, and
-//! some read an index in the reply. If the trace has `matchIndex`, it shows what the leader has made
-//! of the reply.
+//! some read an index in the reply. If the trace has `matchIndex`, it shows what the leader has
+//! made of the reply.
 
 use super::{Breach, Verdict};
 use crate::rule::Rule;

@@ -100,7 +100,7 @@ impl<'a> Lab<'a> {
         if self.options.seed == Some(0) { Ok(()) } else { self.try_layout() }
     }
 
-    /// The probe has tested each guess by itself. This tests them together, on a run without faults.
+    /// The probe has tested each guess by itself. This tests them together, without faults.
     fn try_layout(&mut self) -> Result<(), String> {
         let trial = self.run(Plan::default())?;
         let violations = trial.report().map_or(&[][..], |report| &report.violations);
