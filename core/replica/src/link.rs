@@ -57,10 +57,10 @@ pub use packet::{Lane, PACKET_BYTES_MAX, Packet, Part, Prefix};
 use crate::link::packet::{MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES};
 use crate::replica::{Envelope, Input, PeerBody, Replica};
 use peer::Peer;
-use raft_kv_consensus::Configuration;
+use raft_kv_consensus::{Configuration, Member};
 use raft_kv_protocol::config::Timing;
 use raft_kv_protocol::error::{ConfChangeError, Error};
-use raft_kv_protocol::id::{ClusterId, NodeId, Process, Term};
+use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, Process, Term};
 use raft_kv_protocol::time::Instant;
 use raft_kv_protocol::wire::{Frame, Hello, PeerId, VERSION, negotiate};
 use raft_kv_store::capacity::write_bytes_max;
@@ -201,6 +201,12 @@ pub struct Links {
     trial: Trial,
 }
 
+/// Whether a process with the ID of `member` has neither its address nor its data directory. It may
+/// be left from an earlier cluster with the same ID, and must not keep the member from its link.
+pub fn is_namesake(member: &Member, address: &str, incarnation: Incarnation) -> bool {
+    member.address != address && member.incarnation != incarnation
+}
+
 /// What the links to all peers share.
 #[derive(Clone, Debug)]
 struct Local {
@@ -254,7 +260,7 @@ impl Links {
             self.peers.entry(*id).or_insert_with(|| Peer::new(*id, self.local.settings));
         }
         for (id, peer) in &mut self.peers {
-            peer.address = configuration.members.get(id).map(|member| member.address.clone());
+            peer.member = configuration.members.get(id).cloned();
         }
     }
 

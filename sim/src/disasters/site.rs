@@ -15,6 +15,7 @@ use raft_kv_protocol::id::{self, ClusterId, Incarnation, NodeId, Revision, Ticke
 use raft_kv_protocol::request::{Reply, Request};
 use raft_kv_protocol::time::Instant;
 use raft_kv_replica::lifecycle::{self, Flags};
+use raft_kv_replica::link::is_namesake;
 use raft_kv_replica::{Envelope, Input, Replica};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -70,7 +71,7 @@ pub(super) struct Site<'a> {
     pub(super) may_create: BTreeSet<ClusterId>,
     /// The machines that were wiped since all their initial members were last empty.
     pub(super) wiped: BTreeSet<usize>,
-    /// Whether a majority has been made to forget committed writes.
+    /// Whether the operator has set members of a cluster back in time.
     pub(super) has_lost_writes: bool,
     /// How many clusters have been restored, or made of survivors.
     pub(super) restores: u32,
@@ -298,8 +299,8 @@ impl<'a> Site<'a> {
                     self.process_of(to).fence().on_dialed(cluster);
                 }
             } else if self.replica_of(to).raft().id() == node
-                && !self.has_link_to_namesake(from, to)
-                && !self.has_link_to_namesake(to, from)
+                && self.has_vacancy(from, to)
+                && self.has_vacancy(to, from)
                 && self.accepts(to, from)
                 && self.accepts(from, to)
             {
@@ -322,6 +323,9 @@ impl<'a> Site<'a> {
 
     fn link(&mut self, own: usize, other: usize) {
         let (peer, process) = (self.flags_of(other).node, self.process_of(other).id);
+        if let Some(namesake) = self.linked_with_id_of(own, other) {
+            self.links.retain(|link| ![(own, namesake), (namesake, own)].contains(link));
+        }
         self.links.insert((own, other));
         self.directory_mut(own).peers.insert(peer, process);
         self.process_of(own).fence().on_linked(peer, &address(other));
@@ -329,12 +333,21 @@ impl<'a> Site<'a> {
         self.step(own, Input::PeerLinked(peer));
     }
 
-    /// Whether machine `own` has a link to a node with the same ID as that on `other`. Real links
-    /// refuse a second process while the first one responds.
-    fn has_link_to_namesake(&self, own: usize, other: usize) -> bool {
+    /// The machine to whose node `own` has a link, and which has the same ID as that on `other`.
+    fn linked_with_id_of(&self, own: usize, other: usize) -> Option<usize> {
         let node = self.replica_of(other).raft().id();
-        let mut linked = self.links.range((own, 0)..(own + 1, 0));
-        linked.any(|(_, peer)| self.replica_of(*peer).raft().id() == node)
+        let mut linked = self.links.range((own, 0)..(own + 1, 0)).map(|(_, peer)| *peer);
+        linked.find(|peer| self.replica_of(*peer).raft().id() == node)
+    }
+
+    /// Real links refuse a second process while the first one responds, unless that is a namesake.
+    fn has_vacancy(&self, own: usize, other: usize) -> bool {
+        let Some(linked) = self.linked_with_id_of(own, other) else { return true };
+        let member = self.configuration_of(own).members.get(&self.flags_of(other).node);
+        let incarnation = self.directory_of(linked).disk.incarnation();
+        member.is_some_and(|member| {
+            member.address == address(other) && is_namesake(member, &address(linked), incarnation)
+        })
     }
 
     /// Returns whether the node has acknowledged a write.

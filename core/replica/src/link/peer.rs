@@ -1,8 +1,11 @@
 //! The connections with one peer: dialing, the handshake, and the replacement of the link.
 
 use crate::link::channel::Channel;
-use crate::link::{ConnectionId, Failure, Local, Output, Packet, PeerFrame, Settings, violation};
+use crate::link::{
+    ConnectionId, Failure, Local, Output, Packet, PeerFrame, Settings, is_namesake, violation,
+};
 use crate::replica::Input;
+use raft_kv_consensus::Member;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{NodeId, Process, Ticket};
 use raft_kv_protocol::time::{Instant, micros};
@@ -16,8 +19,8 @@ const BACKOFF_AFTER_LOSS: Duration = Duration::from_micros(500);
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
     id: NodeId,
-    /// Where to dial the peer, if it is a member.
-    pub(super) address: Option<String>,
+    /// What the configuration says about the peer, if it is a member.
+    pub(super) member: Option<Member>,
     /// The process of the latest link.
     process: Option<PeerId>,
     link: Option<Link>,
@@ -58,7 +61,7 @@ impl Peer {
     pub(super) fn new(id: NodeId, settings: Settings) -> Self {
         Self {
             id,
-            address: None,
+            member: None,
             process: None,
             link: None,
             recalled: None,
@@ -75,7 +78,7 @@ impl Peer {
     }
 
     pub(super) fn is_unused(&self) -> bool {
-        self.address.is_none() && self.link.is_none() && self.handshakes().next().is_none()
+        self.member.is_none() && self.link.is_none() && self.handshakes().next().is_none()
     }
 
     pub(super) fn process(&self) -> Option<&PeerId> {
@@ -101,7 +104,7 @@ impl Peer {
 
     /// The memory of the peer's incomplete messages in bytes, or 0 if it is a member.
     pub(super) fn non_member_memory(&self) -> usize {
-        if self.address.is_some() { 0 } else { self.channel.received_memory() }
+        if self.member.is_some() { 0 } else { self.channel.received_memory() }
     }
 
     fn handshakes(&self) -> impl Iterator<Item = &Handshake> {
@@ -112,10 +115,19 @@ impl Peer {
         self.dialed.iter_mut().chain(&mut self.accepted).find(|it| it.connection == connection)
     }
 
+    fn is_linked_to_namesake(&self) -> bool {
+        let (Some(member), Some(process)) = (&self.member, &self.process) else { return false };
+        self.link.is_some() && is_namesake(member, &process.address, process.incarnation)
+    }
+
     /// A process at the address of its predecessor takes over as soon as that one misses a ping.
     /// One at another address may be a copy that was started by mistake, so it must wait until the
-    /// link has failed.
+    /// link has failed. A [namesake](is_namesake) yields at once to the member's own address.
     pub(super) fn check_vacancy(&mut self, now: Instant, new: &PeerId) -> Result<(), Error> {
+        let is_expected = self.member.as_ref().is_some_and(|member| member.address == new.address);
+        if is_expected && self.is_linked_to_namesake() {
+            return Ok(());
+        }
         if let Some(old) = self.process.as_ref().filter(|old| old.process() != new.process())
             && self.link.is_some()
             && !(old.address == new.address && self.channel.is_overdue(now))
@@ -205,6 +217,10 @@ impl Peer {
             let reason =
                 format!("the address belongs to node {}; check the addresses", process.node);
             return Err(Error::Denied { reason });
+        }
+        // What has seemed a namesake is the member, which has another name for its address.
+        if self.link.is_some() && self.process.as_ref() == Some(&process) {
+            return Err(Error::NodeTaken { node: self.id });
         }
         self.check_vacancy(now, &process)?;
         let handshake = self.handshake(connection).filter(|it| it.process.is_none());
@@ -299,7 +315,7 @@ impl Peer {
         (self.backoff, self.dial_at) = (Some(backoff), now + backoff / 2 + jitter);
 
         // A dial that has lost against the peer's own is no sign of trouble.
-        if link.is_some() || self.accepted.is_none() {
+        if link.is_some() || (self.accepted.is_none() && self.link.is_none()) {
             if is_refused && self.process.is_some() {
                 local.outputs.push(Output::Step(Input::PeerGone(self.id)));
             }
@@ -309,7 +325,7 @@ impl Peer {
 
     /// A non-member may never return to complete its messages.
     fn forget_non_member(&mut self, local: &Local, now: Instant) {
-        if self.address.is_none() && self.link.is_none() {
+        if self.member.is_none() && self.link.is_none() {
             *self.channel = Channel::new(local.settings, now);
         }
     }
@@ -338,7 +354,9 @@ impl Peer {
     }
 
     fn address_to_dial(&self) -> Option<&String> {
-        self.address.as_ref().filter(|_| self.link.is_none() && self.dialed.is_none())
+        let is_vacant = self.link.is_none() || self.is_linked_to_namesake();
+        let member = self.member.as_ref().filter(|_| is_vacant && self.dialed.is_none())?;
+        Some(&member.address)
     }
 
     pub(super) fn wake(&mut self, local: &mut Local, now: Instant) {
@@ -363,10 +381,8 @@ impl Peer {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        let own = match &self.link {
-            Some(_) => self.channel.deadline(),
-            None => self.address_to_dial().map_or(Instant::MAX, |_| self.dial_at),
-        };
-        self.handshakes().map(|it| it.deadline).fold(own, Instant::min)
+        let link = self.link.as_ref().map_or(Instant::MAX, |_| self.channel.deadline());
+        let dial = self.address_to_dial().map_or(Instant::MAX, |_| self.dial_at);
+        self.handshakes().map(|it| it.deadline).fold(link.min(dial), Instant::min)
     }
 }

@@ -33,8 +33,11 @@ fn process(node: u64, count: u32) -> PeerId {
 }
 
 fn links(node: u64) -> Links {
-    let member =
-        |id| Member { id: NodeId(id), address: String::new(), incarnation: Incarnation(id) };
+    let member = |id| Member {
+        id: NodeId(id),
+        address: format!("node-{id}:1"),
+        incarnation: Incarnation(id),
+    };
     let mut links = Links::new(settings(), ClusterId(1), process(node, 1));
     links.set_members(&Configuration::initial(&[member(1), member(2)]));
     links
@@ -213,6 +216,33 @@ fn message_is_rejected_if_it_would_be_much_larger_in_memory() {
     assert!([entries(10_000), inquiry(10_000), append(2 << 20)].iter().all(decodes));
     assert!(![entries(1_000_000), inquiry(20_000)].iter().any(decodes));
     assert!(decodes(&forward(1, 1, 2 << 20)));
+}
+
+#[test]
+fn namesake_yields_to_the_process_at_the_members_address() {
+    let (address, incarnation) = ("elsewhere:1".to_owned(), Incarnation(9));
+    let namesake = PeerId { address, incarnation, ..process(2, 1) };
+    for answer in [process(2, 1), namesake.clone()] {
+        let mut links = links(1);
+        let old = link_to(&mut links, at(0), namesake.clone()).unwrap();
+        assert_eq!(links.deadline(), at(0));
+        links.wake(at(0));
+        let dial = links.take_outputs().find_map(|output| match output {
+            Output::Dial(connection, address) if address == "node-2:1" => Some(connection),
+            _ => None,
+        });
+        let dial = dial.expect("the member is dialed");
+        let hello =
+            Hello { version: VERSION, cluster: Some(ClusterId(1)), peer: Some(answer.clone()) };
+        links.receive(at(0), dial, Frame::Hello(hello).into());
+        links.receive(at(0), dial, packet(Part::start(&answer, Prefix::default())));
+
+        // If the same process answers at both addresses, it keeps its link.
+        let outputs = Vec::from_iter(links.take_outputs());
+        assert_eq!(outputs.contains(&Output::Close(old, None)), answer != namesake);
+        assert!(!outputs.iter().any(|output| matches!(output, Output::Unlinked(..))));
+        assert_eq!(links.process_of(NodeId(2)), Some(&answer));
+    }
 }
 
 #[test]
