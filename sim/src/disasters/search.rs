@@ -371,6 +371,11 @@ impl<'a> Run<'a> {
             Act::RestoreInPlace(_) => {
                 let all = Vec::from_iter(0..self.initial.len());
                 let plan = self.site.plan(backup, &all, Intent::Replacement);
+                // To the cluster that an earlier restore has made, the same one is an old copy.
+                self.site.has_lost_writes |= machines.iter().any(|index| {
+                    let directory = self.site.machines[*index].directory.as_ref();
+                    directory.is_some_and(|own| own.markers.cluster == plan.cluster)
+                });
                 machines.iter().for_each(|index| self.site.crash(*index));
                 machines.iter().try_for_each(|index| self.site.restore(*index, &plan))?;
             }
@@ -455,6 +460,8 @@ mod tests {
             ),
             (three, &[Grow, Outage(Rest), survivors, Boot(Rest), Recover(Way::Empty)]),
             (Beginning::Nodes(2), &[Wipe(First), Wipe(Rest), Act::RestartLoop]),
+            (one, &[Wipe(First), Grow, OldCopy, Grow]),
+            (three, &[Act::RestoreInPlace(Rest), Grow, Wipe(First), Act::RestoreInPlace(Rest)]),
             (three, &[Wipe(Rest), InterruptSurvivors, Boot(All)]),
             (Beginning::LateThird, &[Outage(All), Boot(Rest), Recover(Way::Vote), Boot(All)]),
         ] {
