@@ -6,6 +6,7 @@ mod ports;
 use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, cli_command, wait_until};
 use crate::load::block_on;
+use crate::recover::await_hold;
 use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_client::CertificatePaths;
 use raft_kv_etcd_api::etcdserverpb as pb;
@@ -329,7 +330,7 @@ fn announce_replacement(cluster: &Cluster, tls: &Connector, host: &str) -> bool 
 }
 
 #[test]
-fn only_a_peer_can_stop_a_node_as_replaced() {
+fn only_a_peer_can_hold_a_node_as_replaced() {
     let mut cluster = Cluster::with_size(1, 0);
     cluster.use_tls();
     cluster.start_node(1);
@@ -344,8 +345,7 @@ fn only_a_peer_can_stop_a_node_as_replaced() {
 
     let node = ca.node(&["db9".to_owned()], 1).unwrap();
     announce_replacement(&cluster, &presenting(&cluster, Some(&node)), "db9");
-    let (code, _, diagnostics) = cluster.wait_for_exit(1);
-    assert!(code == 9 && diagnostics.concat().contains("node 2 at db9:1"), "{diagnostics:?}");
+    await_hold(&cluster, 1, "replaced");
 }
 
 #[test]
