@@ -12,9 +12,9 @@ usage: cargo xtask store-bugs [--seeds COUNT] [BUG]...
 
 Applies the patches in tests/store-bugs to a copy of the source, builds the
 simulator once, enables the bugs one at a time, and prints which check caught
-each, and in which seed. Exits 1 if a bug is not caught within COUNT
-seeds (default: 2000), or if a patch no longer applies. A BUG is the name of a
-patch, such as S08; without one, all are tried.
+each, and in which seed. Exits 1 if neither COUNT seeds (default: 2000) nor
+`raft-sim --acts 4` catch a bug, or if a patch no longer applies. A BUG is the
+name of a patch, such as S08; without one, all are tried.
 ";
 
 const PATCHES: &str = "tests/store-bugs";
@@ -47,8 +47,12 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         }
         println!("{bug}  {}", as_text(patch)?.lines().next().unwrap_or_default());
         let Some((seed, failure)) = first_failure(&simulator, &bug, 0, seeds)? else {
-            println!("     NOT CAUGHT in {seeds} seeds");
-            missed.push(bug);
+            if let Some(finding) = failing_acts(&simulator, &bug)? {
+                println!("     caught by the search of acts: {finding}");
+            } else {
+                println!("     NOT CAUGHT in {seeds} seeds, nor by the search of acts");
+                missed.push(bug);
+            }
             continue;
         };
         if let Some((_, failure)) = first_failure(&simulator, "", seed, "1")? {
@@ -148,4 +152,16 @@ fn first_failure(
     let failure = text.strip_prefix("seed ").and_then(|rest| rest.split_once(": "));
     let failure = failure.and_then(|(seed, rest)| Some((seed.parse().ok()?, rest.to_owned())));
     failure.map(Some).ok_or_else(|| format!("`{line}` failed ({}): {text}", output.status))
+}
+
+/// Plays every sequence of four acts of an operator with `bug` enabled, and returns one that fails.
+/// Some bugs need a sequence that few seeds draw.
+fn failing_acts(simulator: &Path, bug: &str) -> Result<Option<String>> {
+    let mut command = Command::new(simulator);
+    command.args(["--acts", "4"]);
+    let line = run::command_line(&command);
+    let output = command.env("STORE_BUG", bug).output();
+    let output = output.map_err(|error| run::spawn_error(&line, &error))?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    Ok(text.lines().next().filter(|_| !output.status.success()).map(str::to_owned))
 }
