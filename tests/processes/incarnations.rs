@@ -390,6 +390,8 @@ impl DuplicateNode {
         let silent = is_silent.clone();
         let cluster_id = ClusterId::of(cluster.addresses());
         let addresses = [1, 3].map(|id| (id, cluster.address(id).to_owned()));
+        // At any other address it would be a namesake, which yields to the member.
+        let own = cluster.address(2).to_owned();
         let (connected, is_connected) = channel();
         std::thread::spawn(move || {
             block_on(async {
@@ -400,8 +402,10 @@ impl DuplicateNode {
                 };
                 let mut sockets = Vec::new();
                 for (id, address) in addresses {
-                    let mut socket = greet_as_peer(cluster_id, &address, peer_id(2, id)).await;
-                    let start = start_of(peer_id(2, id));
+                    let mut process = peer_id(2, id);
+                    process.address.clone_from(&own);
+                    let mut socket = greet_as_peer(cluster_id, &address, process.clone()).await;
+                    let start = start_of(process);
                     socket.send(packet(vec![start])).await.unwrap();
                     let offer = next_message(&mut socket).await.unwrap().into_data();
                     assert!(matches!(PeerFrame::decode(&offer), Ok(PeerFrame::Packet(_))));
@@ -409,13 +413,13 @@ impl DuplicateNode {
                 }
                 connected.send(()).unwrap();
                 // Ping more often than a real node does, for longer than the test runs.
-                for _ in 0..600 {
+                for _ in 0..6_000 {
                     for socket in &mut sockets {
                         if !silent.load(Ordering::Relaxed) {
                             socket.send(packet(Vec::new())).await.unwrap();
                         }
                     }
-                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    tokio::time::sleep(Duration::from_millis(10)).await;
                 }
             });
         });
