@@ -28,6 +28,7 @@
 //! directory. A second process is therefore refused while the first one responds, and one that has
 //! been started no more often than its predecessor is told that its directory is stale. The driver
 //! stores each [linked](Output::Linked) process, and [recalls](Links::recall) it after a restart.
+//! A [namesake](is_namesake) is the exception, and yields to the process at the member's address.
 //!
 //! # Non-members
 //!
