@@ -83,9 +83,10 @@ pub(in crate::replica) struct Backfill {
 
 /// The node's own backfill.
 impl Backfill {
-    /// Whether the node is getting changes from others, or is about to ask them.
+    /// Whether the node is getting changes from others, or is about to ask them. The last pages
+    /// belong to the history only once a checkpoint has written them.
     pub(in crate::replica) fn is_active(&self) -> bool {
-        self.is_wanted && !self.is_exhausted
+        self.is_flushing || (self.is_wanted && !self.is_exhausted)
     }
 
     /// Whether only the lack of room keeps the node from asking for more changes.
