@@ -1,6 +1,6 @@
 //! `--max-request-bytes` and `--max-txn-ops`, on nodes with different settings.
 
-use crate::harness::{Cluster, WAIT_TIMEOUT};
+use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use crate::load::block_on;
 use raft_kv_client::{Client, ClientError};
 use raft_kv_log::wal::SEGMENT_BYTES;
@@ -60,6 +60,10 @@ fn small_capacity_bounds_a_write_despite_a_raised_limit() {
     let mut cluster = Cluster::with_size(1, 0);
     cluster.add_flags(["--max-request-bytes=4MiB", "--test-capacity=16MiB"]);
     cluster.start_node(1);
+    cluster.wait_until_ready();
+    wait_until("the leader has committed the capacity", || {
+        cluster.report()["nodes"][0]["status"]["txn_limits"]["bytes_max"] == 2 << 20
+    });
     block_on(async {
         let client = client(&cluster, 1);
         client.set("k", vec![0; (2 << 20) - 1]).await.unwrap();
