@@ -20,7 +20,7 @@ mod values;
 pub use console::Console;
 
 use crate::budget::{MemoryBudget, OVERLOADED};
-use crate::inbox::{Backlog, INBOX_CAPACITY, Inbound, Inbox, Inputs, Submitted, is_awaited};
+use crate::inbox::{Batch, Backlog, INBOX_CAPACITY, Inbound, Inbox, Inputs, Submitted, is_awaited};
 use crate::memory::Memory;
 use crate::memory::steps::Step;
 use crate::metrics::Metrics;
@@ -396,6 +396,9 @@ impl Driver {
                 Inbound::SnapshotLoaded(_, Err(_)) => {}
             }
         }
+        // The batch is taken first. A write that was abandoned before one of these requests
+        // arrived is then released before that request is stepped, and cannot overtake it.
+        let batch = inbound.take_requests().unwrap_or_default();
         if self.shared.inbox.take_abandoned() {
             let abandoned = self.clients.take_abandoned(|ticket| self.audit.must_finish(ticket));
             for (ticket, kind) in abandoned {
@@ -407,12 +410,11 @@ impl Driver {
         let (releases, served) = inbound.take_returned_views();
         releases.into_iter().for_each(|release| self.replica.step(now, release.into()));
         self.instruments.on_shared_reads(served);
-        self.step_requests(now, inbound);
+        self.step_requests(now, batch);
     }
 
-    /// Steps the batch of requests that is due. Its small reads share barriers, if they are many.
-    fn step_requests(&mut self, now: Instant, inbound: &Inputs) {
-        let mut batch = inbound.take_requests().unwrap_or_default();
+    /// Steps a batch of requests. Its small reads share barriers, if they are many.
+    fn step_requests(&mut self, now: Instant, mut batch: Batch) {
         let refuses_work = self.shared.memory.refuses_work();
         for (reads, is_call) in std::mem::take(&mut batch.reads).into_iter().zip([false, true]) {
             if reads.len() < SHARED_READS_MIN || refuses_work {

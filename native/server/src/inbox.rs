@@ -7,7 +7,7 @@ mod responder;
 mod watch;
 
 pub(crate) use context::FRAGMENT_BYTES_MAX;
-pub(crate) use context::{CallContext, Format};
+pub(crate) use context::{CallContext, Cancellation, Format};
 pub(crate) use intake::{Backlog, is_awaited};
 pub use intake::{Batch, Submitted};
 pub(crate) use responder::Ready;
@@ -339,6 +339,12 @@ impl Inbox {
     /// when it is dropped. It must outlive the receiver of the responses.
     pub fn start_waiting(&self) -> Waiting<'_> {
         Waiting(&self.common.has_abandoned)
+    }
+
+    /// Abandons the requests of a call. The driver sees this before any later request.
+    pub(crate) fn cancel(&self, call: &Cancellation) {
+        call.cancel();
+        self.common.has_abandoned.store(true, Ordering::Release);
     }
 
     /// Whether any request may have been abandoned since the last call.

@@ -20,7 +20,7 @@ use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
 use crate::api::{Api, etcd, http};
 use crate::budget::meter::{self, Meter};
 use crate::budget::{Account, CurrentAccount, OVERLOADED, REQUEST_BYTES, Tenant, turns};
-use crate::inbox::{CallContext, Format};
+use crate::inbox::{CallContext, Cancellation, Format};
 use crate::metrics::requests::Timer;
 use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit};
 use crate::net::listener::Listener;
@@ -31,7 +31,7 @@ use axum::body::Body;
 use body::ChargedBody;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, OptionFuture};
-use http2::Http2;
+use http2::{Http2, NewestCall};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn;
@@ -92,6 +92,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// An HTTP/1.1 connection older than this is closed after its next response. Together with
 /// [`CLOSE_TIMEOUT`], this bounds how long a slow reader can hold a connection without streams.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
+
+/// An HTTP/1.1 client that closes its side this soon after its request may still wait for the
+/// response. One that closes later has given up, which cancels the request.
+const HALF_CLOSE_DELAY_MAX: Duration = Duration::from_millis(200);
+
+/// How long a response without an end goes on after its client has closed its side.
+const HALF_CLOSED_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a closing connection may take to finish its last response.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -331,7 +338,8 @@ async fn serve_connection(
         }
     }
     let channel = Channel::of(&stream, &entrance);
-    let http2 = is_http2.then(|| Http2::new(log.clone()));
+    let http2 = is_http2.then(|| Http2::new(log.clone(), shared.api.inbox.clone()));
+    let newest_call = http2.as_ref().map(Http2::newest_call);
     let Ok(stream) = SharedStream::new(stream, http2, permit.usage().clone()) else {
         return;
     };
@@ -359,7 +367,8 @@ async fn serve_connection(
     let Connection { permit, has_streams, unanswered, .. } = &*connection;
     let service = service_fn(|request| {
         // The gate runs before hyper spawns a task, so that only charged calls pile up.
-        let mut handling = Box::pin(connection.clone().handle(request));
+        let cancellation = newest_call.as_ref().and_then(NewestCall::take);
+        let mut handling = Box::pin(connection.clone().handle(request, cancellation));
         match handling.as_mut().now_or_never() {
             Some(response) => ready(response).left_future(),
             None => handling.right_future(),
@@ -382,13 +391,18 @@ async fn serve_connection(
         sleep(CONNECTION_AGE_MAX + IDLE_TIMEOUT).await;
         pending_unless(!has_streams.initialized()).await;
     };
-    // Because of `half_close`, hyper would not notice that the client of a quiet watch has left.
+    // Because of `half_close`, hyper would not notice that a client has given up, or that the client
+    // of a quiet watch has left.
     let abandoned = async {
         pending_unless(!is_http2).await;
-        has_streams.wait().await;
-        client_closed.await;
+        let silence = client_closed.await;
+        if silence < HALF_CLOSE_DELAY_MAX || unanswered.is_closed() {
+            has_streams.wait().await;
+            sleep(HALF_CLOSED_STREAM_TIMEOUT).await;
+        }
     };
     tokio::select! {
+        biased;
         result = turns.run(serving.as_mut()) => return connection.log.closed(result),
         () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
@@ -428,6 +442,7 @@ impl Connection {
     async fn handle(
         self: Arc<Self>,
         request: Request<Incoming>,
+        cancellation: Option<Cancellation>,
     ) -> Result<HttpResponse, Infallible> {
         let _unanswered = self.unanswered.subscribe();
         let (is_http2, is_grpc) = (request.version() == Version::HTTP_2, http::is_grpc(&request));
@@ -439,7 +454,8 @@ impl Connection {
             .counted_in(timer.as_ref().and_then(Timer::rpc).cloned());
         let finish = |response: &HttpResponse| Some(timer?.on_response(response));
         let mut response = match self.admit(&mut request, route, &mut upload).await {
-            Ok((context, direct_call)) => {
+            Ok((mut context, direct_call)) => {
+                context.cancellation = cancellation;
                 let response = if let Some(call) = direct_call {
                     let api = &self.shared.api;
                     etcd::serve_directly(api, call, request, &context, &self.remote).await

@@ -50,7 +50,7 @@ impl Meter {
     pub(crate) fn new(account: CurrentAccount, held: Vec<u8>, message_bytes_max: usize) -> Self {
         Self {
             account,
-            held: Held(held),
+            held: Held::new(held),
             remaining: 0,
             message_bytes: None,
             message_bytes_max,
@@ -103,7 +103,7 @@ impl Meter {
                 self.charge = Some(charge?);
             }
             let mut held = std::mem::take(&mut self.held);
-            let (count, wanted) = self.scan(&held.0, buffer.remaining());
+            let (count, wanted) = self.scan(held.bytes(), buffer.remaining());
             held.release(count, buffer);
             self.held = held;
             // Earlier messages come first, because one of them may be a log-in.

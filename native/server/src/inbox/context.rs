@@ -4,6 +4,7 @@ use crate::budget::{Account, Charge};
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::error::Error;
 use raft_kv_store::fair::Demand;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The most bytes of events in one fragment of etcd's watch response. With its header, it fits
@@ -47,6 +48,25 @@ impl Format {
     }
 }
 
+/// Tells whether the client has cancelled a call, whose task may not have noticed yet.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Cancellation(Arc<AtomicBool>);
+
+impl Cancellation {
+    pub(super) fn cancel(&self) {
+        self.0.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+
+    /// Whether another clone exists.
+    pub(crate) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
 /// An HTTP request or a gRPC call that has passed the gate. Its memory is released with the last
 /// clone, so whatever works for the call keeps one.
 #[derive(Clone, Debug)]
@@ -54,6 +74,8 @@ pub struct CallContext {
     /// On whose behalf its requests are made.
     pub(crate) caller: Caller,
     pub(crate) format: Format,
+    /// Set for a call over HTTP/2. Its requests are abandoned once it is cancelled.
+    pub(crate) cancellation: Option<Cancellation>,
     held: Arc<Held>,
 }
 
@@ -65,7 +87,12 @@ struct Held {
 
 impl CallContext {
     pub(crate) fn new(caller: Caller, format: Format, request: Charge) -> Self {
-        Self { caller, format, held: Arc::new(Held { request, reply: Mutex::default() }) }
+        let held = Arc::new(Held { request, reply: Mutex::default() });
+        Self { caller, format, cancellation: None, held }
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.cancellation.as_ref().is_some_and(Cancellation::is_cancelled)
     }
 
     pub(crate) fn account(&self) -> &Account {

@@ -80,6 +80,7 @@ impl Responder {
     /// Whether nobody waits for the response.
     pub fn is_abandoned(&self) -> bool {
         match self {
+            Self::Call(_, Some(context)) if context.is_cancelled() => true,
             Self::Call(sender, _) | Self::Attempt(sender) => sender.is_closed(),
             Self::Socket(_, sender, ..) => sender.is_closed(),
         }

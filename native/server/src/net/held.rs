@@ -4,22 +4,37 @@ use tokio::io::ReadBuf;
 
 /// The bytes that are held back. They take no memory while there are none.
 #[derive(Debug, Default)]
-pub(crate) struct Held(pub(crate) Vec<u8>);
+pub(crate) struct Held {
+    buffer: Vec<u8>,
+    /// How many bytes of the buffer have been released.
+    start: usize,
+}
 
 impl Held {
+    pub(crate) fn new(buffer: Vec<u8>) -> Self {
+        Self { buffer, start: 0 }
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.buffer[self.start..]
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.bytes().is_empty()
     }
 
     /// Takes all that follows the first `end` bytes out of `buffer`.
     pub(crate) fn keep_after(&mut self, end: usize, buffer: &mut ReadBuf<'_>) {
-        self.0.extend_from_slice(&buffer.filled()[end..]);
+        self.buffer.extend_from_slice(&buffer.filled()[end..]);
         buffer.set_filled(end);
     }
 
     /// Moves the first `count` bytes to `buffer`.
     pub(crate) fn release(&mut self, count: usize, buffer: &mut ReadBuf<'_>) {
-        buffer.put_slice(&self.0[..count]);
-        self.0 = self.0[count..].to_vec();
+        buffer.put_slice(&self.bytes()[..count]);
+        self.start += count;
+        if self.is_empty() {
+            *self = Self::default();
+        }
     }
 }

@@ -3,6 +3,7 @@
 use futures_util::FutureExt as _;
 use raft_kv_net::tls::Stream;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::task::{Context, Poll};
 use tokio::io::Interest;
 use tokio::task::unconstrained;
 
@@ -25,5 +26,15 @@ impl Presence {
         // Peeking would not do: a TLS client sends a last record before it closes.
         let ready = unconstrained(stream.tcp().ready(Interest::READABLE)).now_or_never();
         ready.is_some_and(|ready| !ready.is_ok_and(|ready| !ready.is_read_closed()))
+    }
+
+    /// Ready once the client [has left](Self::has_left). Only the task that reads the connection
+    /// may call this, after its reads. It is not woken while unread input is waiting.
+    pub(crate) fn poll_left(&self, context: &mut Context<'_>) -> Poll<()> {
+        if let Some(stream) = self.0.as_ref().and_then(Weak::upgrade) {
+            let stream = stream.lock().unwrap_or_else(PoisonError::into_inner);
+            let _ = stream.tcp().poll_read_ready(context);
+        }
+        if self.has_left() { Poll::Ready(()) } else { Poll::Pending }
     }
 }

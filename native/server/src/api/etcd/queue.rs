@@ -1,7 +1,7 @@
 //! Drives the [recipes](raft_kv_protocol::client::lock) behind the Lock and Election services.
 //!
-//! The server drops the future of a call whose client has gone, which stops its recipe. For
-//! HTTP/1.1 that can take seconds, so each step also checks the connection.
+//! The server drops the future of a call whose client has gone, which stops its recipe. That
+//! takes seconds if a client of HTTP/1.1 leaves at once, so each step also checks the connection.
 
 use super::backend::Backend;
 use super::{convert, errors};
@@ -34,7 +34,9 @@ struct Contender<'a> {
 
 impl Drop for Contender<'_> {
     fn drop(&mut self) {
-        let Backend { api, context, .. } = self.backend.clone();
+        let Backend { api, mut context, .. } = self.backend.clone();
+        // The withdrawal is needed most when the call has been cancelled.
+        context.cancellation = None;
         if self.is_held || api.auth.require_login(&context.caller).is_err() {
             return;
         }

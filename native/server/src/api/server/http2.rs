@@ -1,18 +1,22 @@
 //! The one adapter between an HTTP/2 connection and h2.
 //!
-//! On the way in, [`authority`] repairs requests, and the [`pacer`] makes connections take turns.
+//! On the way in, [`authority`] repairs requests, the [`pacer`] makes connections take turns, and
+//! [`calls`] cancels the calls that the client resets.
 //! On the way out, [`output`] joins the writes of a turn, and [`resets`] finds h2's refusals.
 
 mod authority;
+mod calls;
 mod frame;
 mod output;
 mod pacer;
 mod resets;
 
+pub(super) use calls::NewestCall;
 pub(super) use frame::PAYLOAD_BYTES_MAX;
 pub(super) use output::TLS_BYTES_MAX;
 
 use super::refusals::{Refusal, RefusalLog};
+use crate::inbox::Inbox;
 use crate::net::limits::Usage;
 use authority::Repair;
 use output::Output;
@@ -67,8 +71,8 @@ impl Turns {
 }
 
 impl Http2 {
-    pub(super) fn new(log: RefusalLog) -> Self {
-        let pacer = FramePacer::new();
+    pub(super) fn new(log: RefusalLog, inbox: Inbox) -> Self {
+        let pacer = FramePacer::new(inbox);
         let turns = Turns { is_new: pacer.is_new_turn.clone(), output: Arc::default() };
         let repair = Some(Box::new(Repair::new()));
         Self { repair, pacer, turns, resets: ResetScanner::default(), log }
@@ -76,6 +80,10 @@ impl Http2 {
 
     pub(super) fn turns(&self) -> Turns {
         self.turns.clone()
+    }
+
+    pub(super) fn newest_call(&self) -> NewestCall {
+        self.pacer.newest_call()
     }
 
     /// Reads from `stream` on behalf of h2.

@@ -13,9 +13,9 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The idle time before a TCP keepalive probe, and between probes. They detect a dead machine
 /// without putting a time limit on a quiet stream or a paused process.
@@ -26,7 +26,7 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 #[cfg(target_os = "linux")]
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// How often [`SharedStream::closed`] checks the connection.
+/// How often [`SharedStream::closed`] checks a connection that has unread input.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// An accepted connection.
@@ -37,6 +37,8 @@ pub(super) struct SharedStream {
     /// Set when the client sends something, or makes room for output that had to wait.
     has_moved: Arc<AtomicBool>,
     is_blocked: bool,
+    /// When an HTTP/1.1 client has last sent something.
+    read_at: Arc<Mutex<Instant>>,
 }
 
 impl SharedStream {
@@ -61,6 +63,7 @@ impl SharedStream {
             usage,
             has_moved: Arc::default(),
             is_blocked: false,
+            read_at: Arc::new(Mutex::new(Instant::now())),
         })
     }
 
@@ -73,16 +76,14 @@ impl SharedStream {
         Presence::of(&self.stream)
     }
 
-    /// Resolves some time after the client has closed its side, or the connection has failed.
-    pub(super) fn closed(&self) -> impl Future<Output = ()> + use<> {
-        let presence = self.presence();
+    /// Resolves when the client has closed its side, or the connection has failed. Returns for how
+    /// long the client had been silent.
+    pub(super) fn closed(&self) -> impl Future<Output = Duration> + use<> {
+        let (presence, read_at) = (self.presence(), self.read_at.clone());
         async move {
-            loop {
-                sleep(CHECK_INTERVAL).await;
-                if presence.has_left() {
-                    return;
-                }
-            }
+            let has_left = || poll_fn(|context| presence.poll_left(context));
+            while timeout(CHECK_INTERVAL, has_left()).await.is_err() {}
+            lock(&read_at).elapsed()
         }
     }
 
@@ -141,7 +142,7 @@ impl AsyncRead for SharedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, http2, usage, has_moved, .. } = self.get_mut();
+        let Self { stream, http2, usage, has_moved, read_at, .. } = self.get_mut();
         let (stream, start) = (&mut *lock(stream), buffer.filled().len());
         let polled = match http2 {
             None => Pin::new(stream).poll_read(context, buffer),
@@ -150,7 +151,11 @@ impl AsyncRead for SharedStream {
         if polled.is_ready() {
             has_moved.store(true, Ordering::Relaxed);
         }
-        usage.record_traffic(buffer.filled().len() - start);
+        let count = buffer.filled().len() - start;
+        if http2.is_none() && count > 0 {
+            *lock(read_at) = Instant::now();
+        }
+        usage.record_traffic(count);
         polled
     }
 }
@@ -169,7 +174,7 @@ impl AsyncWrite for SharedStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { stream, http2, usage, has_moved, is_blocked } = self.get_mut();
+        let Self { stream, http2, usage, has_moved, is_blocked, .. } = self.get_mut();
         let written = match http2 {
             Some(http2) => http2.poll_write(Pin::new(&mut *lock(stream)), context, slices, usage),
             None => Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices),

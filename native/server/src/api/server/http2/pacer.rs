@@ -7,8 +7,10 @@
 //! h2's queues and tables keep their largest size until the connection ends, so the pacer also
 //! tracks how large they may have become.
 
+use super::calls::{Calls, NewestCall};
 use super::frame::{CONTINUATION, END_HEADERS, HEADERS, Head, PAYLOAD_BYTES_MAX, Piece, Scanner};
 use super::output;
+use crate::inbox::Inbox;
 use crate::net::held::Held;
 use std::io;
 use std::sync::Arc;
@@ -39,7 +41,6 @@ const BLOCKED_BYTES: usize = output::BYTES_MAX + output::TLS_BYTES_MAX;
 const GROWTH_STEP_BYTES: usize = 8 << 10;
 
 /// Follows the input of an HTTP/2 connection.
-#[derive(Default)]
 pub(super) struct FramePacer {
     /// The connection's task sets this whenever it is polled.
     pub(super) is_new_turn: Arc<AtomicBool>,
@@ -57,13 +58,31 @@ pub(super) struct FramePacer {
     /// The calls since the output became blocked, if it is.
     blocked_calls: Option<usize>,
     scanner: Scanner,
-    /// Input that has to wait for a later turn.
+    calls: Calls,
+    /// Input that has to wait for a later read.
     held: Held,
 }
 
 impl FramePacer {
-    pub(super) fn new() -> Self {
-        Self { scanner: Scanner::of_client(), ..Self::default() }
+    pub(super) fn new(inbox: Inbox) -> Self {
+        Self {
+            is_new_turn: Arc::default(),
+            cost: 0,
+            frames: 0,
+            turn_bytes: 0,
+            turn_bytes_peak: 0,
+            open_block: None,
+            block_peak: 0,
+            ends_block: false,
+            blocked_calls: None,
+            scanner: Scanner::of_client(),
+            calls: Calls::new(inbox),
+            held: Held::default(),
+        }
+    }
+
+    pub(super) fn newest_call(&self) -> NewestCall {
+        self.calls.newest()
     }
 
     fn is_blocked(&self) -> bool {
@@ -80,6 +99,7 @@ impl FramePacer {
 
     fn on_frame(&mut self, head @ Head { length, kind, .. }: Head) {
         let is_call = kind == HEADERS;
+        self.calls.on_frame(head);
         self.frames += 1;
         self.cost += length + if is_call { CALL_COST } else { FRAME_COST };
         self.blocked_calls = self.blocked_calls.map(|calls| calls + usize::from(is_call));
@@ -116,6 +136,10 @@ impl FramePacer {
         if self.is_new_turn.swap(false, Relaxed) {
             (self.cost, self.turn_bytes) = (0, 0);
         }
+        if !self.calls.begin_read() {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         if self.must_stop() {
             if !self.is_blocked() {
                 context.waker().wake_by_ref();
@@ -127,16 +151,18 @@ impl FramePacer {
             ready!(read(context, buffer))?;
             held.keep_after(start + self.scan(&buffer.filled()[start..]), buffer);
         } else {
-            held.release(self.scan(&held.0[..held.0.len().min(buffer.remaining())]), buffer);
+            let fitting = held.bytes().len().min(buffer.remaining());
+            held.release(self.scan(&held.bytes()[..fitting]), buffer);
         }
         self.held = held;
         Poll::Ready(Ok(()))
     }
 
-    /// Follows the frames in `input`, and returns how many bytes belong to this turn.
+    /// Follows the frames in `input`, and returns how many bytes belong to this read.
     fn scan(&mut self, input: &[u8]) -> usize {
         let mut rest = input;
         while !self.must_stop()
+            && self.calls.is_reading()
             && let Some(piece) = self.scanner.next(&mut rest)
         {
             if let Piece::Head(head) = piece {
@@ -151,11 +177,16 @@ impl FramePacer {
 
 #[cfg(test)]
 mod tests {
-    use super::super::frame::{HEAD_BYTES, PREFACE, encode};
+    use super::super::frame::{HEAD_BYTES, PREFACE, RST_STREAM, encode};
     use super::*;
+    use raft_kv_protocol::config::{Limits, Timing};
     use std::pin::Pin;
     use std::task::Waker;
     use tokio::io::AsyncRead as _;
+
+    fn new_pacer() -> FramePacer {
+        FramePacer::new(Inbox::new(Timing::default(), Limits::default()).0)
+    }
 
     /// Returns the number of bytes that one turn forwards, in reads of `size`.
     fn turn(pacer: &mut FramePacer, input: &mut &[u8], size: usize) -> usize {
@@ -172,7 +203,7 @@ mod tests {
 
     #[test]
     fn burst_of_frames_counts_for_good_and_a_header_block_until_it_ends() {
-        let mut pacer = FramePacer::new();
+        let mut pacer = new_pacer();
         let mut grown_after = |input: &[u8]| {
             turn(&mut pacer, &mut { input }, 4_096);
             pacer.grown_bytes(1)
@@ -187,11 +218,34 @@ mod tests {
     }
 
     #[test]
+    fn reset_cancels_its_own_call_before_the_next_one_arrives() {
+        let call = |stream| encode(HEADERS, END_HEADERS, stream, &[0x90]);
+        let reset = |stream| encode(RST_STREAM, 0, stream, &[0, 0, 0, 8]);
+        let frames = [call(1), call(3), call(5), reset(5), call(9), reset(1), reset(7), call(11)];
+        let sent = [PREFACE, &frames.concat()].concat();
+        for size in [1, 7, 4_096] {
+            let (inbox, _) = Inbox::new(Timing::default(), Limits::default());
+            let (pacer, input) = (&mut FramePacer::new(inbox.clone()), &mut &sent[..]);
+            let (mut calls, mut seen) = (Vec::new(), Vec::new());
+            for stream in [1, 3, 5, 9, 11] {
+                turn(pacer, input, size);
+                // h2 refuses this stream, so the service never sees it.
+                if stream != 3 {
+                    calls.push(pacer.newest_call().take().unwrap());
+                    seen.push(Vec::from_iter(calls.iter().map(|it| u8::from(it.is_cancelled()))));
+                }
+            }
+            assert_eq!(seen, [&[0][..], &[0, 1], &[1, 1, 0], &[1, 1, 0, 0]]);
+            assert!(inbox.take_abandoned());
+        }
+    }
+
+    #[test]
     fn calls_are_limited_per_turn_and_stop_while_the_client_does_not_read() {
         let sent = [PREFACE, &encode(HEADERS, 0, 1, &[0]).repeat(1_000)].concat();
         let context = Context::from_waker(Waker::noop());
         for size in [1, 7, 4_096] {
-            let (pacer, input) = (&mut FramePacer::new(), &mut &sent[..]);
+            let (pacer, input) = (&mut new_pacer(), &mut &sent[..]);
             assert_eq!(turn(pacer, input, size), PREFACE.len() + 520);
             pacer.on_write(false, &context);
             assert_eq!([(); 2].map(|()| turn(pacer, input, size)), [10 * BLOCKED_CALLS_MAX, 0]);
