@@ -48,20 +48,6 @@ pub fn describe(error: &serde_json::Error) -> String {
     format!("{:.ERROR_CHARS_MAX$}", error.to_string())
 }
 
-/// The memory that an error about `input` may take beyond the input's size, in bytes. serde quotes
-/// an unexpected string in full, with up to ten bytes for each unprintable character.
-pub fn error_bytes(input: &[u8]) -> usize {
-    const DELETE: u8 = 0x7f;
-    // The text's buffer doubles, and is then copied.
-    const COPIES: usize = 3;
-    if input.is_ascii() && !input.contains(&DELETE) {
-        return 0;
-    }
-    let chars = input.utf8_chunks().flat_map(|chunk| chunk.valid().chars());
-    let unusual = chars.filter(|it| *it >= char::from(DELETE));
-    COPIES * unusual.map(|it| it.escape_debug().len().saturating_sub(it.len_utf8())).sum::<usize>()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,10 +60,9 @@ mod tests {
     }
 
     #[test]
-    fn error_that_quotes_its_input_is_foreseen_and_cut_off() {
+    fn error_that_quotes_its_input_is_cut_off() {
         let input = format!("\"{}\"", "\u{7f}\u{80}".repeat(10_000));
         let error = serde_json::from_str::<u8>(&input).unwrap_err();
-        assert!(error_bytes(input.as_bytes()) > 2 * error.to_string().len());
-        assert_eq!((describe(&error).len(), error_bytes("größe".as_bytes())), (400, 0));
+        assert_eq!(describe(&error).len(), 400);
     }
 }

@@ -7,6 +7,7 @@
 
 mod account;
 mod consumers;
+mod json;
 pub(crate) mod meter;
 pub(crate) mod slice;
 pub(crate) mod turns;

@@ -136,6 +136,17 @@ impl<K: Copy + Ord> Ledger<K> {
         is_granted
     }
 
+    /// Whether `share` would not fit even if the node were idle. The request that needs it already
+    /// holds `held_bytes` for the same purpose, and whatever its connection is transferring.
+    pub fn never_fits(&self, share: Share, held_bytes: usize) -> bool {
+        let [.., of_flow] = self.balances(share.flow);
+        let mut own = Balance::default();
+        own[Purpose::Transfer as usize] = of_flow[Purpose::Transfer as usize];
+        own[share.purpose as usize] = held_bytes;
+        held_bytes + share.bytes > share_max(self.capacity)
+            && !Self::new(self.capacity).fits(share, [own; 3])
+    }
+
     /// Reserves `share` even without room. The caller must bound such memory by other means.
     pub fn force(&mut self, Share { flow, purpose, bytes }: Share) {
         if bytes > 0 {
@@ -271,6 +282,21 @@ mod tests {
         assert_eq!(fill(&mut ledger, 1, 1, Reply), 1_020);
         assert!(fill(&mut ledger, 1, 2, Reply) > 60);
         assert!(fill(&mut ledger, 1, 1, Write) > 100);
+    }
+
+    #[test]
+    fn share_never_fits_only_if_an_idle_node_refuses_it() {
+        for (held, transferred) in [(0, 0), (300, 0), (0, 400)] {
+            let mut idle = Ledger::<u8>::new(2_400);
+            idle.force(share(1, 1, Write, held));
+            idle.force(share(1, 1, Transfer, transferred));
+            let mut busy = idle.clone();
+            fill(&mut busy, 1, 2, Write);
+            for bytes in share_max(2_400) + 1..2_500 {
+                let wanted = share(1, 1, Write, bytes);
+                assert_eq!(busy.never_fits(wanted, held), !idle.clone().try_reserve(wanted));
+            }
+        }
     }
 
     #[test]

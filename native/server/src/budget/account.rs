@@ -93,14 +93,27 @@ impl Account {
         is_granted.then(|| self.clone().adopt(share))
     }
 
-    /// Reserves `bytes`, or [refuses](Account::refuse) the request that needs them.
+    /// Reserves `bytes`, or refuses the request that needs them.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] if there could never be room, and otherwise [`Error::Overloaded`].
     pub(crate) fn charge(&self, purpose: Purpose, bytes: usize) -> Result<Charge, Error> {
-        self.try_charge(purpose, bytes).ok_or_else(|| self.refuse())
+        self.try_charge(purpose, bytes).ok_or_else(|| self.refusal(purpose, bytes, 0))
+    }
+
+    /// The error for a request that holds `held_bytes`, and has no room for `bytes` more. A client
+    /// would retry an overload forever.
+    fn refusal(&self, purpose: Purpose, bytes: usize, held_bytes: usize) -> Error {
+        if self.budget().state().ledger.never_fits(self.share(purpose, bytes), held_bytes) {
+            let limit = share_max(self.budget().capacity()) as u64;
+            return Error::TooLarge { limit, actual: (held_bytes + bytes) as u64 };
+        }
+        self.refuse()
     }
 
     /// Reserves what the parser may need in order to reject `json`, which is usually nothing.
     pub(crate) fn charge_for_parsing(&self, json: &[u8]) -> Result<Option<Charge>, Error> {
-        let bytes = raft_kv_net::json::error_bytes(json);
+        let bytes = super::json::error_bytes(json);
         Error::check_size(share_max(self.budget().capacity()), bytes)?;
         (bytes > 0).then(|| self.charge(Purpose::Transfer, bytes)).transpose()
     }
@@ -229,9 +242,12 @@ impl Charge {
         bytes <= self.bytes
     }
 
-    /// Adds `bytes`, or [refuses](Account::refuse) the request that needs them.
+    /// Adds `bytes`, or refuses the request that needs them, as [`Account::charge`] does.
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
-        if self.try_grow_to(self.bytes + bytes) { Ok(()) } else { Err(self.account.refuse()) }
+        if self.try_grow_to(self.bytes + bytes) {
+            return Ok(());
+        }
+        Err(self.account.refusal(self.purpose, bytes, self.bytes))
     }
 
     /// [Converts](Account::convert) the message that this charge is for.

@@ -293,7 +293,10 @@ mod tests {
         };
         assert_eq!(read(&[1; 1_000], false, 1_000).await, Ok((1_000, REQUEST_COPIES * 488)));
         assert!(matches!(read(&[1; 1_001], false, 1_000).await, Err(Error::TooLarge { .. })));
-        assert_eq!(read(&[0, 0, 16, 0, 0], true, 2 << 20).await, Err(OVERLOADED));
+        let never_fits = read(&[0, 0, 16, 0, 0], true, 2 << 20).await;
+        assert!(matches!(never_fits, Err(Error::TooLarge { limit: 800_000, .. })));
+        let _others = account.charge(Purpose::Write, 800_000).unwrap();
+        assert_eq!(read(&[0, 0, 2, 0, 0], true, 2 << 20).await, Err(OVERLOADED));
     }
 
     #[tokio::test]
