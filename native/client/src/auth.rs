@@ -32,8 +32,7 @@ impl Client {
     /// Adds a user. One without a password can log in only by client certificate.
     ///
     /// # Errors
-    /// As [`Client::change_auth`], or [`Error::Invalid`] if the cluster uses bcrypt and the
-    /// password is longer than 72 bytes.
+    /// As [`Client::change_auth`], or [`Error::Invalid`] if the password exceeds 72 bytes.
     pub async fn add_user(&self, user: &str, password: Option<Secret>) -> Result<(), ClientError> {
         let password_hash = self.hash(password).await?;
         self.change_auth(AuthChange::AddUser { user: user.into(), password_hash }).await
@@ -52,7 +51,7 @@ impl Client {
         self.change_auth(AuthChange::SetPassword { user: user.into(), password_hash }).await
     }
 
-    /// Hashes a password in the way that the cluster asks for.
+    /// Hashes a password with the cost that the cluster asks for.
     async fn hash(&self, password: Option<Secret>) -> Result<Option<Secret>, ClientError> {
         let Some(password) = password else { return Ok(None) };
         let bcrypt_cost = match self.query_auth(AuthQuery::Status).await? {

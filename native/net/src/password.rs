@@ -1,8 +1,8 @@
-//! Password hashing with Argon2id (RFC 9106), or with bcrypt, which is all that etcd can verify.
-//! Each call takes at least tens of milliseconds and up to 19 MiB, so async code must run it on a
-//! blocking thread.
+//! Password hashing with bcrypt, which is all that etcd can verify. The Argon2id hashes (RFC 9106)
+//! that releases up to 0.5 have stored are verified too. Each call takes at least tens of
+//! milliseconds and up to 19 MiB, so async code must run it on a blocking thread.
 
-use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version};
+use argon2::{Argon2, PasswordHash, PasswordVerifier};
 use raft_kv_protocol::api::Secret;
 use raft_kv_protocol::error::Error;
 use std::ops::RangeInclusive;
@@ -27,7 +27,7 @@ pub const BCRYPT_COST_DEFAULT: u32 = 10;
 /// matches the hash that an older release of etcd has made of it.
 const BCRYPT_PASSWORD_BYTES_MAX: usize = 72;
 
-/// The memory in KiB and the number of passes, as OWASP recommends.
+/// The memory in KiB and the number of passes of a stored Argon2id hash.
 const MEMORY_KIB: u32 = 19 << 10;
 const PASSES: u32 = 2;
 
@@ -38,11 +38,6 @@ pub const HASH_BYTES: u64 = (MEMORY_KIB as u64) << 10;
 /// supply hashes, so without a bound one log-in could exhaust a node.
 const COST_FACTOR_MAX: u32 = 4;
 
-fn hasher() -> Argon2<'static> {
-    let params = Params::new(MEMORY_KIB, PASSES, 1, None).expect("the parameters are valid");
-    Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
-}
-
 /// Returns `N` bytes from the operating system's random number generator.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
@@ -50,31 +45,26 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// Hashes `password` with a random salt: with bcrypt if there is a `bcrypt_cost`, which is clamped
-/// to [`BCRYPT_COSTS`], and otherwise with Argon2id.
+/// Hashes `password` with a random salt. The `cost` is clamped to [`BCRYPT_COSTS`], and defaults to
+/// [`BCRYPT_COST_DEFAULT`].
 ///
 /// # Errors
-/// [`Error::Invalid`] if the password is too long for bcrypt.
-pub fn hash(password: &Secret, bcrypt_cost: Option<u32>) -> Result<Secret, Error> {
-    if bcrypt_cost.is_some() && password.expose().len() > BCRYPT_PASSWORD_BYTES_MAX {
+/// [`Error::Invalid`] if the password is too long.
+pub fn hash(password: &Secret, cost: Option<u32>) -> Result<Secret, Error> {
+    if password.expose().len() > BCRYPT_PASSWORD_BYTES_MAX {
         let reason = format!(
-            "this cluster hashes passwords with bcrypt, which takes at most \
-             {BCRYPT_PASSWORD_BYTES_MAX} bytes; choose a shorter password"
+            "a password can have at most {BCRYPT_PASSWORD_BYTES_MAX} bytes; choose a shorter one"
         );
         return Err(Error::Invalid { reason });
     }
-    Ok(hash_any_length(password, bcrypt_cost))
+    Ok(hash_any_length(password, cost))
 }
 
-fn hash_any_length(password: &Secret, bcrypt_cost: Option<u32>) -> Secret {
-    let salt = random_bytes();
-    if let Some(cost) = bcrypt_cost {
-        let cost = cost.clamp(*BCRYPT_COSTS.start(), *BCRYPT_COSTS.end());
-        let hash = bcrypt::hash_with_salt(password.expose(), cost, salt).expect("a valid cost");
-        return Secret::new(hash.format_for_version(bcrypt::Version::TwoA));
-    }
-    let hash = hasher().hash_password_with_salt(password.expose(), &salt);
-    Secret::new(hash.expect("a secret is shorter than 4 GiB").to_string())
+fn hash_any_length(password: &Secret, cost: Option<u32>) -> Secret {
+    let (min, max) = BCRYPT_COSTS.into_inner();
+    let cost = cost.unwrap_or(BCRYPT_COST_DEFAULT).clamp(min, max);
+    let hash = bcrypt::hash_with_salt(password.expose(), cost, random_bytes());
+    Secret::new(hash.expect("a valid cost").format_for_version(bcrypt::Version::TwoA))
 }
 
 /// Whether `stored` is a hash of `password`, of either kind. A missing or unusable hash takes as
@@ -82,7 +72,7 @@ fn hash_any_length(password: &Secret, bcrypt_cost: Option<u32>) -> Secret {
 /// user exists.
 pub fn verify(password: &Secret, stored: Option<&Secret>, bcrypt_cost: Option<u32>) -> bool {
     if let Some(stored) = stored.and_then(parse_argon2) {
-        hasher().verify_password(password.expose(), &stored).is_ok()
+        Argon2::default().verify_password(password.expose(), &stored).is_ok()
     } else if let Some(stored) = stored.and_then(parse_bcrypt) {
         bcrypt::verify(password.expose(), stored).unwrap_or(false)
     } else {
@@ -119,12 +109,14 @@ mod tests {
 
     #[test]
     fn only_the_password_matches_its_hash() {
-        for (cost, cheap, costly) in [(None, "m=19456", "m=19457"), (Some(4), "$04$", "$15$")] {
-            let stored = hash(&Secret::new("right"), cost).unwrap();
-            assert_eq!(bcrypt_cost_of(&stored), cost);
+        let argon2 =
+            Secret::new("$argon2id$v=19$m=19456,t=2,p=1$YSBmaXhlZCBzYWx0$V99uRPdDI0UvYwxtAx4DFg");
+        let bcrypt = hash(&Secret::new("right"), None).unwrap();
+        assert_eq!([&argon2, &bcrypt].map(bcrypt_cost_of), [None, Some(10)]);
+        for (stored, cheap, costly) in [(argon2, "m=19456", "m=19457"), (bcrypt, "$10$", "$15$")] {
             assert!(verify(&Secret::new("right"), Some(&stored), None));
             assert!(!verify(&Secret::new("wrong"), Some(&stored), None));
-            assert!(!verify(&Secret::new(""), None, cost));
+            assert!(!verify(&Secret::new(""), None, Some(4)));
 
             let costly = str::from_utf8(stored.expose()).unwrap().replace(cheap, costly);
             assert!(is_usable(&stored) && !is_usable(&Secret::new(costly)));

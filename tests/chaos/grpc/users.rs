@@ -21,9 +21,8 @@ pub(super) const OUTSIDE: &str = "outside/";
 pub(super) const PASSWORD: &str = "password";
 
 /// It is computed once, because the allocator would keep the 19 MiB of each computation.
-static PASSWORD_HASH: LazyLock<Secret> = LazyLock::new(|| {
-    password::hash(&Secret::new(PASSWORD), None).expect("Argon2 takes any length")
-});
+static PASSWORD_HASH: LazyLock<Secret> =
+    LazyLock::new(|| password::hash(&Secret::new(PASSWORD), None).expect("the password is short"));
 
 /// The access of each user. Without authentication, all are anonymous and there are no outsiders.
 pub(crate) struct Users {

@@ -305,7 +305,7 @@ pub enum AuthInfo {
         enabled: bool,
         /// etcd's auth revision: it starts at 1, and every change except `Enable` raises it.
         revision: u64,
-        /// The cost with which new passwords should be hashed with bcrypt, or `None` for Argon2id.
+        /// The cost with which new passwords should be hashed with bcrypt, unless it is 10.
         #[serde(default)]
         bcrypt_cost: Option<u32>,
     },

@@ -11,7 +11,7 @@ use crate::format::{Content, Failure};
 use prost::Message as _;
 use raft_kv_etcd_api::authpb::UserAddOptions;
 use raft_kv_log::wal::Snapshot;
-use raft_kv_net::password::{BCRYPT_COST_DEFAULT, bcrypt_cost_of, random_bytes};
+use raft_kv_net::password::{bcrypt_cost_of, random_bytes};
 use raft_kv_protocol::api::{Lineage, Name, Permission, ROOT};
 use raft_kv_protocol::id::{LeaseId, Revision};
 use raft_kv_store::Store;
@@ -56,8 +56,7 @@ pub(crate) fn warning(store: &Store) -> Option<String> {
     (!users.is_empty()).then(|| {
         format!(
             "the passwords of the users {:?} are locked in etcd, which knows only bcrypt, but are \
-             kept for raft-kv; before a move to etcd, start the nodes with --bcrypt-cost \
-             {BCRYPT_COST_DEFAULT} and set these passwords again",
+             kept for raft-kv; before a move to etcd, set these passwords again",
             users.keys()
         )
     })

@@ -148,8 +148,10 @@ fn unknown_schema_and_doubtful_authentication_are_refused() {
 
 #[test]
 fn users_that_cannot_be_carried_over_are_named_and_locked() {
-    let secret = Secret::new("pw");
-    let [argon2, bcrypt] = [None, Some(4)].map(|cost| password::hash(&secret, cost).unwrap());
+    let argon2 =
+        Secret::new("$argon2id$v=19$m=19456,t=2,p=1$YSBmaXhlZCBzYWx0$V99uRPdDI0UvYwxtAx4DFg");
+    let secret = Secret::new("right");
+    let bcrypt = password::hash(&secret, Some(4)).unwrap();
     let users = vec![
         user(b"argon2", argon2.expose(), false),
         user(b"certificate", bcrypt.expose(), true),
@@ -203,7 +205,7 @@ fn negative_lease_is_kept() {
 }
 
 #[test]
-fn only_a_cluster_that_has_been_in_etcd_changes_to_bcrypt() {
+fn only_a_cluster_that_has_been_in_etcd_has_a_cost_of_its_own() {
     for (members, cost) in [(vec![], None), (vec![("1".into(), "{}".into())], Some(10))] {
         let backup = read_with(&[(bucket::MEMBERS, members)]).unwrap();
         for format in [Format::RaftKv, Format::Etcd] {
