@@ -175,7 +175,8 @@ fn archive() -> Result {
         ("OPENSSL", tools::openssl()?),
         ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
     ];
-    consumer("archive.py", &[], programs)
+    consumer("archive.py", &[], programs)?;
+    consumer("versioned_bucket.py", &[], [("MINIO", tools::minio()?)])
 }
 
 fn go_suites(pattern: &str) -> Result {

@@ -16,6 +16,7 @@ mod bucket;
 mod catalog;
 mod changes;
 mod envelope;
+mod erase;
 mod failure;
 mod follow;
 mod full;

@@ -1,5 +1,6 @@
 //! `raft-cli backup`: one backup to a file, a pipe or an archive, or continuous backup.
 
+mod erase;
 mod health;
 
 use super::error::CliError;
@@ -30,8 +31,9 @@ Examples:
   raft-cli backup monday.backup
   raft-cli backup - | ssh vault 'cat > monday.backup'
   raft-cli backup s3://backups/db            # add one full backup to an archive
-  raft-cli backup --follow s3://backups/db --recipient age1...
+  raft-cli backup --follow s3://backups/db --recipient \"$(age-keygen -y backup.key)\"
   raft-cli backup --follow file:///mnt/backups/db --retention 30d
+  raft-cli backup --erase s3://backups/old   # delete an archive for good
 A backup shows the store at one revision, and includes every write acknowledged before the command
 started. An existing FILE is replaced only once the new backup is complete and verified, and not if
 it is a backup of another cluster or of a later revision. Without a quorum, use raft-kv export.
@@ -39,7 +41,7 @@ it is a backup of another cluster or of a later revision. Without a quorum, use 
 With --follow, the command runs until it is stopped, and stores every change within about a second.
 It follows the membership. S3's settings and credentials come from the AWS_* variables.
 
-All forms need the role root. See also raft-kv inspect and raft-kv restore.";
+All forms but --erase need the role root. See also raft-kv inspect and raft-kv restore.";
 
 /// How often an archiver reads its certificates.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,6 +71,12 @@ pub(super) struct BackupArgs {
     /// With --follow: serve /readyz here, which fails unless the archive is up to date
     #[arg(long, requires = "follow", value_name = "HOST:PORT")]
     health_listen: Option<String>,
+    /// Delete the archive at the URL instead, with all versions that its bucket has kept
+    #[arg(long, conflicts_with_all = ["follow", "overwrite", "recipient"])]
+    erase: bool,
+    /// With --erase: do not ask first
+    #[arg(long, short, requires = "erase")]
+    yes: bool,
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -92,7 +100,12 @@ pub(super) async fn run(
         full_interval,
         retention,
         health_listen,
+        erase,
+        yes,
     } = args;
+    if erase {
+        return erase::run(&destination.to_string_lossy(), yes, output).await;
+    }
     let url = destination.to_str().filter(|text| is_url(text));
     if url.is_none() && (follow || !recipient.is_empty()) {
         return Err(CliError::usage(

@@ -2,6 +2,8 @@
 
 mod failure;
 mod s3;
+mod sweep;
+mod versions;
 
 use crate::archive::envelope::OBJECT_BYTES_MAX;
 use crate::error::{BackupError, ErrorKind};
@@ -23,6 +25,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use url::Url;
+use versions::Versions;
 
 /// For how long a [retrying](crate::archive::Archive::retrying) reader repeats a request, and the
 /// pause between its attempts.
@@ -41,6 +44,8 @@ pub(crate) struct Bucket {
     pub(crate) url: String,
     store: Arc<dyn ObjectStore>,
     uploads: Arc<dyn ObjectStore>,
+    /// `None` for a directory.
+    versions: Option<Arc<Versions>>,
     prefix: Path,
     directory: Option<PathBuf>,
     /// If set, reads wait for the end of an outage, and report its start to this.
@@ -52,6 +57,7 @@ pub(crate) struct Bucket {
 struct Health {
     has_answered: AtomicBool,
     is_out: AtomicBool,
+    is_versioned: AtomicBool,
 }
 
 /// An object in a listing.
@@ -77,6 +83,7 @@ impl Bucket {
             return Err(invalid(&"settings and credentials belong in AWS_* variables"));
         }
         let prefix = Path::from_url_path(url.path()).map_err(|error| invalid(&error))?;
+        let mut versions = None;
         let ([store, uploads], directory): ([Arc<dyn ObjectStore>; 2], _) = match url.scheme() {
             "file" => {
                 let directory = url.to_file_path().ok().filter(|it| it.parent().is_some());
@@ -85,13 +92,14 @@ impl Bucket {
                 ([store.clone(), store], Some(directory))
             }
             "s3" => {
-                let [store, uploads] = s3::clients(text)?;
+                let s3::Clients { store, uploads, http } = s3::clients(text)?;
+                versions = Some(Arc::new(Versions { signer: store.clone(), http }));
                 ([Arc::new(store), Arc::new(uploads)], None)
             }
             _ => return Err(invalid(&"its scheme is unknown")),
         };
         let (url, health) = (text.trim_end_matches('/').to_owned(), Arc::default());
-        Ok(Self { url, store, uploads, prefix, directory, on_outage: None, health })
+        Ok(Self { url, store, uploads, versions, prefix, directory, on_outage: None, health })
     }
 
     /// Creates the directory, if this is one and it is missing.
@@ -124,7 +132,10 @@ impl Bucket {
         let upload = self.uploads.put_opts(&path, bytes, PutMode::Create.into());
         let uploaded = timeout(SILENCE_TIMEOUT + Duration::from_secs(seconds), upload).await;
         match uploaded.map_err(|error| self.error("write to", &error))? {
-            Ok(_) => Ok(()),
+            Ok(stored) => {
+                self.health.is_versioned.fetch_or(stored.version.is_some(), Relaxed);
+                Ok(())
+            }
             // S3 also answers so while another write of the name is in flight, which may yet fail.
             Err(Error::AlreadyExists { .. }) => {
                 let found = self.store.head(&self.path(name)).await;
@@ -237,6 +248,13 @@ impl Bucket {
             }
         }
         Ok(())
+    }
+
+    /// Removes an empty folder, and its empty parent, if this is a directory.
+    pub(crate) fn remove_folder(&self, folder: &str) {
+        let Some(path) = self.directory.as_ref().map(|it| it.join(folder)) else { return };
+        // A folder with other files stays.
+        path.ancestors().take(2).for_each(|path| drop(fs::remove_dir(path)));
     }
 
     fn error(&self, action: &str, error: &(dyn std::error::Error + 'static)) -> BackupError {

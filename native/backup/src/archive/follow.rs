@@ -612,11 +612,21 @@ impl<'a> Follower<'a> {
             drop(spool);
             report(Event::FullBackup { point, bytes });
             // A bucket may forbid deletes. That must not stop the backups.
-            match archive.prune(*timeline, options.retention).await {
-                Ok(0) => {}
-                Ok(objects) => report(Event::Pruned { objects }),
-                Err(error) => report(Event::Failed { message: error.to_string() }),
+            if let Err(error) = self.apply_retention().await {
+                report(Event::Failed { message: error.to_string() });
             }
+        }
+    }
+
+    async fn apply_retention(&self) -> Result<(), BackupError> {
+        let Self { archive, timeline, report, options, .. } = self;
+        let (objects, kept) = archive.prune(*timeline, options.retention).await?;
+        if objects > 0 {
+            report(Event::Pruned { objects });
+        }
+        match kept {
+            Some(kept) => archive.free_versions(*timeline, kept).await,
+            None => Ok(()),
         }
     }
 

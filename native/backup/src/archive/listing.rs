@@ -3,10 +3,10 @@
 //! A listing is no snapshot. A directory may show a new file and miss the one before it, and the
 //! retention and the merging of segments delete objects between a listing and a read.
 
-use crate::archive::Archive;
 use crate::archive::catalog::{Catalog, Timeline, TimelineSummary, is_after};
 use crate::archive::failure::Failure;
 use crate::archive::name::TimelineId;
+use crate::archive::{Archive, DESCRIPTOR};
 use crate::error::{BackupError, ErrorKind};
 use raft_kv_protocol::api::{Moment, Point};
 use raft_kv_protocol::id::{Index, Revision};
@@ -144,7 +144,15 @@ impl Archive {
         let url = &self.bucket.url;
         self.descriptor().await?;
         if ids.is_empty() {
-            let message = format!("there is no backup at {url}; check the URL");
+            let advice = if self.bucket.has_version(DESCRIPTOR).await
+                && !self.bucket.exists(DESCRIPTOR).await?
+            {
+                "its objects were deleted, but the bucket has kept their versions, so remove the \
+                 delete markers to get them back"
+            } else {
+                "check the URL"
+            };
+            let message = format!("there is no backup at {url}; {advice}");
             return Err(ErrorKind::NotRestorable.because(message));
         }
         ids.retain(|id| name.is_none_or(|name| id.to_string() == name));

@@ -5,6 +5,9 @@ use raft_kv_protocol::id::{Incarnation, Index, Revision};
 use raft_kv_protocol::time::UnixTime;
 use std::fmt;
 
+/// The folders of a timeline.
+pub(crate) const FOLDERS: [&str; 5] = ["full", "log", "hash", "gap", "alive"];
+
 /// Identifies one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TimelineId {

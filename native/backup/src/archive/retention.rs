@@ -5,39 +5,62 @@ use crate::archive::bucket::Listed;
 use crate::archive::catalog::{Full, Timeline};
 use crate::archive::envelope::is_intact;
 use crate::archive::listing::Scope;
-use crate::archive::name::TimelineId;
+use crate::archive::name::{self, FOLDERS, Kind, TimelineId};
 use crate::error::BackupError;
 use raft_kv_net::clock::wall_time;
+use raft_kv_protocol::id::Index;
 use raft_kv_protocol::time::UnixTime;
 use std::time::Duration;
 
 impl Archive {
     /// Keeps the newest intact full backup that is older than `retention`, and all that follows it.
-    /// Returns the number of deleted objects.
+    /// Returns the number of deleted objects, and the index of that backup if there is one.
     ///
     /// Other timelines may be all that is left of an earlier cluster, and are never touched.
     pub(crate) async fn prune(
         &self,
         id: TimelineId,
         retention: Duration,
-    ) -> Result<usize, BackupError> {
+    ) -> Result<(usize, Option<Index>), BackupError> {
         let timeline = &self.timeline(id, Scope::All).await?;
         let now = last_stored(timeline.objects()).min(wall_time());
         let fulls = Vec::from_iter(timeline.complete_fulls().rev());
         let ages = ages(now, fulls.iter().map(|full| last_stored(full.parts.values())));
         for (full, _) in fulls.iter().zip(ages).filter(|(_, age)| *age >= retention) {
             let rounds = superseded(timeline, full);
-            if rounds.iter().all(Vec::is_empty) {
+            // Even if nothing is left to delete, the locks of earlier versions may have ended.
+            if rounds.iter().all(Vec::is_empty) && !self.bucket.is_versioned() {
                 break;
             }
             if self.is_intact(full).await? {
                 for objects in &rounds {
                     self.bucket.delete(objects.iter().map(|object| &object.name)).await?;
                 }
-                return Ok(rounds.iter().map(Vec::len).sum());
+                return Ok((rounds.iter().map(Vec::len).sum(), Some(full.point.index)));
             }
         }
-        Ok(0)
+        Ok((0, None))
+    }
+
+    /// Frees the versions of what [`Archive::prune`] has deleted before the full backup at `kept`.
+    ///
+    /// It goes by their names. An object that somebody else has deleted may still be needed, and
+    /// its version is then the only way back.
+    pub(crate) async fn free_versions(
+        &self,
+        id: TimelineId,
+        kept: Index,
+    ) -> Result<(), BackupError> {
+        if !self.bucket.is_versioned() {
+            return Ok(());
+        }
+        let unwanted = |name: &str| name::parse(name).is_some_and(|it| is_superseded(it.1, kept));
+        let mut result = Ok(());
+        for folder in FOLDERS {
+            let swept = self.bucket.sweep(&format!("{id}/{folder}/"), unwanted).await;
+            result = result.and(swept.map(drop));
+        }
+        result
     }
 
     async fn is_intact(&self, full: &Full) -> Result<bool, BackupError> {
@@ -68,18 +91,30 @@ fn last_stored<'a>(objects: impl Iterator<Item = &'a Listed>) -> UnixTime {
     objects.map(|object| object.stored_at).max().unwrap_or_default()
 }
 
+/// Whether only the moments before the full backup at `kept` need such an object.
+fn is_superseded(kind: Kind, kept: Index) -> bool {
+    match kind {
+        Kind::Part { point, .. } => point.index < kept,
+        Kind::Segment { end, .. } => end.index <= kept,
+        Kind::Gap { resumed: index } | Kind::Hash { index, .. } => index < kept,
+        Kind::Alive { .. } => false,
+    }
+}
+
 /// The objects that only the moments before `kept` need, in two rounds. The first has the last part
 /// of each full backup, so that an interrupted deletion does not look like corruption.
 fn superseded<'a>(timeline: &'a Timeline, kept: &Full) -> [Vec<&'a Listed>; 2] {
-    let (index, mut last_parts, mut rest) = (kept.point.index, Vec::new(), Vec::new());
-    for full in timeline.fulls.values().filter(|full| full.point.index < index) {
-        for (number, part) in &full.parts {
-            (if *number == full.count { &mut last_parts } else { &mut rest }).push(part);
+    let (mut last_parts, mut rest) = (Vec::new(), Vec::new());
+    for object in timeline.objects() {
+        match name::parse(&object.name) {
+            Some((_, kind)) if !is_superseded(kind, kept.point.index) => {}
+            Some((_, Kind::Part { number, count, .. })) if number == count => {
+                last_parts.push(object)
+            }
+            Some(_) => rest.push(object),
+            None => {}
         }
     }
-    rest.extend(timeline.segments.iter().filter(|it| it.end.index <= index).map(|it| &it.object));
-    rest.extend(timeline.gaps.range(..index).map(|(_, gap)| gap));
-    rest.extend(timeline.hashes.range(..(index, 0)).map(|(_, hash)| hash));
     [last_parts, rest]
 }
 

@@ -287,6 +287,18 @@ async fn retention_keeps_an_intact_full_backup_from_before_its_start() {
 }
 
 #[tokio::test]
+async fn erasure_deletes_all_objects_of_the_archive_and_no_others() {
+    let fixture = Fixture::standard().await;
+    let files = fixture.files().await;
+    let foreign = files[0].1.with_file_name("notes.txt");
+    fs::write(&foreign, "mine").unwrap();
+    let erase = async || fixture.archive.erase(&Progress::new(false)).await.unwrap();
+    assert!(erase().await >= files.len());
+    assert!(foreign.exists() && files.iter().all(|(_, file)| !file.exists()));
+    assert_eq!(erase().await, 0);
+}
+
+#[tokio::test]
 async fn only_the_log_after_the_last_full_backup_before_a_moment_is_listed() {
     let fixture = Fixture::standard().await;
     // Foreign names are never looked at.
@@ -333,7 +345,7 @@ async fn object_that_the_retention_has_deleted_since_the_listing_is_no_fault() {
     let fixture = Fixture::standard().await;
     let (archive, progress) = (&fixture.archive, &Progress::new(false));
     let mut listed = archive.timeline(timeline(1), Scope::All).await.unwrap();
-    assert!(archive.prune(timeline(1), Duration::ZERO).await.unwrap() > 0);
+    assert!(archive.prune(timeline(1), Duration::ZERO).await.unwrap().0 > 0);
     let chain = listed.chain(listed.complete_fulls().next().unwrap());
     let replayed = archive.replay(&chain, None, progress, |_| ControlFlow::Continue(())).await;
     archive.recover(replayed.err().unwrap(), &mut listed).await.unwrap();

@@ -37,8 +37,16 @@ impl HttpConnector for Connector {
     }
 }
 
-/// Returns a client for all requests but uploads, and one for those.
-pub(super) fn clients(url: &str) -> Result<[AmazonS3; 2], BackupError> {
+/// The clients for one bucket.
+pub(super) struct Clients {
+    /// For all requests but uploads.
+    pub(super) store: AmazonS3,
+    pub(super) uploads: AmazonS3,
+    /// For the requests that the library does not have.
+    pub(super) http: HttpClient,
+}
+
+pub(super) fn clients(url: &str) -> Result<Clients, BackupError> {
     raft_kv_net::tls::install_provider();
     let roots = private_roots()?;
     let connector = |is_for_uploads| Connector { is_for_uploads, roots: roots.clone() };
@@ -47,22 +55,39 @@ pub(super) fn clients(url: &str) -> Result<[AmazonS3; 2], BackupError> {
         retry_timeout: RETRY_TIME_MAX,
         ..RetryConfig::default()
     };
+    // Several services lack DeleteObjects, while all have the plain DELETE.
     let s3 = AmazonS3Builder::from_env().with_url(url).with_retry(retry);
-    let both = s3.clone().with_http_connector(connector(false)).build().and_then(|store| {
+    let s3 = s3.with_disable_bulk_delete(true);
+    let all = s3.clone().with_http_connector(connector(false)).build().and_then(|store| {
         let mut s3 = s3.with_credentials(store.credentials().clone());
         // A bucket with Object Lock refuses an upload without a checksum.
         if s3.get_config_value(&AmazonS3ConfigKey::Checksum).is_none() {
             s3 = s3.with_checksum_algorithm(Checksum::SHA256);
         }
-        Ok([store, s3.with_http_connector(connector(true)).build()?])
+        let uploads = s3.with_http_connector(connector(true)).build()?;
+        Ok(Clients { store, uploads, http: connector(false).connect(&client_options())? })
     });
-    both.map_err(|error| {
+    all.map_err(|error| {
         ErrorKind::Storage.because(format!(
             "cannot set up the client for {url} ({}); check the bucket's name, the AWS_* \
              variables, and that the system's CA certificates are installed",
             describe(&error)
         ))
     })
+}
+
+/// The settings for HTTP that the library takes from the variables, such as `AWS_ALLOW_HTTP`.
+fn client_options() -> ClientOptions {
+    let mut options = ClientOptions::new();
+    for (name, value) in env::vars_os() {
+        let name = name.to_string_lossy().to_ascii_lowercase();
+        if name.starts_with("aws_")
+            && let Ok(AmazonS3ConfigKey::Client(key)) = name.parse()
+        {
+            options = options.with_config(key, value.to_string_lossy());
+        }
+    }
+    options
 }
 
 /// The certificates in the file that `AWS_CA_BUNDLE` names, as for Amazon's own tools.
