@@ -13,6 +13,7 @@ mod restore_source;
 mod restore_target;
 mod retention;
 mod sources;
+mod spelling;
 mod tls;
 
 pub use demo::DemoArgs;
@@ -223,8 +224,8 @@ struct Args {
     #[arg(default_value = NodeOptions::STATE_CHECK_SECONDS.to_string())]
     state_check_interval: Duration,
 
-    /// Hash new passwords with bcrypt at this cost (4 to 14; etcd uses 10), so that they also work
-    /// in etcd [default: Argon2id, or bcrypt in a cluster that came from etcd]
+    /// The cost of bcrypt for new passwords, from 4 to 14 [default: 10, or that of the passwords of
+    /// a cluster that came from etcd]
     #[arg(long, value_name = "N")]
     bcrypt_cost: Option<u32>,
 
@@ -403,9 +404,11 @@ pub fn parse_with_environment(
         return etcd::parse(arguments, &environment);
     }
     let settings = Settings::collect(&Args::command(), &command_line, environment.clone())?;
-    let parsed = parse(settings.apply(command_line)).map_err(|error| settings.attribute(error))?;
-    if let Parsed::Run { .. } = parsed {
+    let mut parsed =
+        parse(settings.apply(command_line)).map_err(|error| settings.attribute(error))?;
+    if let Parsed::Run { logging, .. } = &mut parsed {
         etcd::refuse_variables(&environment)?;
+        logging.notices.extend(settings.notices);
     }
     Ok(parsed)
 }

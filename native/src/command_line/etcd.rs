@@ -10,6 +10,7 @@ mod security;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod unknown;
 mod yaml;
 
 pub use auto_tls::AutoCertificate;

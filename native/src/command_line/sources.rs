@@ -5,6 +5,7 @@
 //! here. A subcommand inherits the settings that it shares with the node, such as `--data-dir`.
 
 use crate::command_line::config_file;
+use crate::command_line::spelling::is_close;
 use crate::error::ExitError;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -20,6 +21,10 @@ const VARIABLE_PREFIX: &str = "RAFT_KV_";
 /// The flag that names the file.
 const CONFIG: &str = "config";
 
+/// An unknown variable with one of these words in its name may have been meant to protect the node.
+const PROTECTIVE_WORDS: [&str; 9] =
+    ["allowed", "auth", "bootstrap", "ca", "cert", "certs", "crl", "ssl", "tls"];
+
 /// The value of one flag from a variable or from the file.
 #[derive(Debug)]
 struct Setting {
@@ -29,15 +34,20 @@ struct Setting {
     arguments: Vec<OsString>,
 }
 
-/// Settings by the name of their flag, without the dashes.
+/// The settings from the variables and the file.
 #[derive(Debug, Default)]
-pub(super) struct Settings(BTreeMap<String, Setting>);
+pub(super) struct Settings {
+    /// By the name of their flag, without the dashes.
+    by_flag: BTreeMap<String, Setting>,
+    /// The warnings about the variables that are ignored.
+    pub(super) notices: Vec<String>,
+}
 
 impl Settings {
     /// Collects the settings that `command_line` does not override.
     ///
     /// # Errors
-    /// A variable or key is unknown or has the wrong type, or the file is unreadable or malformed.
+    /// A variable or key is misspelled or has the wrong type, or the file is unusable.
     pub(super) fn collect(
         node: &Command,
         command_line: &[OsString],
@@ -51,9 +61,9 @@ impl Settings {
         let (command, matches) = subcommand.unwrap_or((node, &matches));
 
         let mut file = matches.get_one::<PathBuf>(CONFIG).cloned();
-        let mut settings = BTreeMap::new();
+        let (mut settings, mut notices) = (BTreeMap::new(), Vec::new());
         for (name, value) in environment {
-            match flag_of_variable(node, &name.to_string_lossy(), &value)? {
+            match flag_of_variable(node, &name.to_string_lossy(), &value, &mut notices)? {
                 Some((CONFIG, _)) => file = file.or(Some(value.into())),
                 Some((long, flag)) => {
                     settings.insert(long.to_owned(), from_variable(flag, &name, &value)?);
@@ -70,14 +80,14 @@ impl Settings {
             matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine)
         };
         settings.retain(|long, _| find_flag(command, long).is_some_and(|flag| !is_given(flag)));
-        Ok(Self(settings))
+        Ok(Self { by_flag: settings, notices })
     }
 
     /// Adds the settings to `command_line` as flags.
     pub(super) fn apply(&self, mut command_line: Vec<OsString>) -> Vec<OsString> {
         let end = command_line.iter().position(|argument| argument == "--");
         let positional = command_line.split_off(end.unwrap_or(command_line.len()));
-        command_line.extend(self.0.values().flat_map(|setting| setting.arguments.clone()));
+        command_line.extend(self.by_flag.values().flat_map(|setting| setting.arguments.clone()));
         command_line.extend(positional);
         command_line
     }
@@ -86,7 +96,7 @@ impl Settings {
     pub(super) fn attribute(&self, mut error: ExitError) -> ExitError {
         let words = error.message.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
         let mentioned: Vec<&str> = words.filter_map(|word| word.strip_prefix("--")).collect();
-        let sources: Vec<String> = (self.0.iter())
+        let sources: Vec<String> = (self.by_flag.iter())
             .filter(|(long, _)| mentioned.contains(&long.as_str()))
             .map(|(long, setting)| format!("--{long} is set by {}", setting.source))
             .collect();
@@ -117,18 +127,26 @@ fn flag_of_variable<'a>(
     node: &'a Command,
     name: &str,
     value: &OsStr,
+    notices: &mut Vec<String>,
 ) -> Result<Option<(&'a str, &'a Arg)>, ExitError> {
     let Some(suffix) = name.strip_prefix(VARIABLE_PREFIX).filter(|_| !value.is_empty()) else {
         return Ok(None);
     };
-    let mut flags = node.get_arguments().filter_map(|flag| Some((flag.get_long()?, flag)));
-    match flags.find(|(long, _)| long.to_ascii_uppercase().replace('-', "_") == suffix) {
-        None if !is_service_link(name, value) => Err(ExitError::usage(format!(
-            "unknown environment variable {}; unset it, or name it after a flag in raft-kv --help",
-            name.escape_debug()
-        ))),
-        found => Ok(found),
+    let flags = || node.get_arguments().filter_map(|flag| Some((flag.get_long()?, flag)));
+    let found = flags().find(|(long, _)| long.to_ascii_uppercase().replace('-', "_") == suffix);
+    if found.is_some() || is_service_link(name, value) {
+        return Ok(found);
     }
+    let (as_flag, name) = (suffix.to_ascii_lowercase().replace('_', "-"), name.escape_debug());
+    let is_protective = as_flag.split('-').any(|word| PROTECTIVE_WORDS.contains(&word));
+    if is_protective || flags().any(|(long, _)| is_close(&as_flag, long)) {
+        return Err(ExitError::usage(format!(
+            "unknown environment variable {name}; unset it, or name it after a flag in raft-kv \
+             --help"
+        )));
+    }
+    notices.push(format!("ignoring {name}: raft-kv has no such setting"));
+    Ok(None)
 }
 
 /// Whether Kubernetes injects this variable for a Service whose name starts with `raft-kv`, as it
@@ -308,6 +326,15 @@ mod tests {
     }
 
     #[test]
+    fn unknown_variable_that_protects_nothing_gets_a_warning() {
+        for name in ["RAFT_KV_VERSION", "RAFT_KV_UID", "RAFT_KV_HOME", "RAFT_KV_PORT"] {
+            let parsed = parse_with_environment(["raft-kv".into()], [(name.into(), "1".into())]);
+            let Ok(Parsed::Run { logging, .. }) = parsed else { panic!("{name}: {parsed:?}") };
+            assert_eq!(logging.notices, [format!("ignoring {name}: raft-kv has no such setting")]);
+        }
+    }
+
+    #[test]
     fn errors_are_one_line_and_name_their_source() {
         let check = |error: ExitError, source: &str| {
             assert_eq!(error.exit, EXIT_USAGE, "{error:?}");
@@ -317,7 +344,8 @@ mod tests {
         for variable in [
             ("RAFT_KV_NO_BOOSTRAP", "true"),
             ("RAFT_KV_NO_BOOTSTRAP", "perhaps"),
-            ("RAFT_KV_PORT", "8001"),
+            ("RAFT_KV_DATADIR", "/data"),
+            ("RAFT_KV_TLS_REVOCATIONS", "ca.crl"),
             ("RAFT_KV_ID", "x"),
             ("RAFT_KV_ID", "4"),
             ("RAFT_KV_JOIN", "localhost:4"),

@@ -1,6 +1,7 @@
 //! Reads etcd's sources of settings: flags in Go's syntax, `ETCD_*` variables and a YAML file.
 
 use super::flags::{self, Flag, Treatment};
+use super::unknown::Unknown;
 use super::yaml;
 use crate::command_line::config_file;
 use raft_kv_admin::escape::first_hidden;
@@ -26,6 +27,8 @@ struct Setting {
 pub(super) struct Settings {
     by_name: BTreeMap<&'static str, Setting>,
     pub(super) notices: Vec<String>,
+    /// The settings that etcd does not have, unless their value turns something off.
+    unknown: Vec<Unknown>,
 }
 
 /// The flag that an `ETCD_*` variable sets.
@@ -48,7 +51,17 @@ impl Settings {
                     .notices
                     .push(format!("ignoring {source}: as in etcd, only {file} applies"));
             }
+            settings.unknown.clear();
             settings.read_file(&file)?;
+        }
+        for unknown in &settings.unknown {
+            if let Some(flag) = unknown.missing_check(|flag| settings.by_name.contains_key(flag)) {
+                return Err(format!(
+                    "etcd has no setting {}, and there is no --{flag}, so a check may be missing; \
+                     correct that name, or remove the setting",
+                    unknown.source
+                ));
+            }
         }
         let unapplied = |_: &_, it: &mut Setting| it.flag.row.treatment != Treatment::Applied;
         for (_, Setting { flag, source, value }) in settings.by_name.extract_if(.., unapplied) {
@@ -80,10 +93,20 @@ impl Settings {
             if let Some(flag) = flag_of_variable(name) {
                 self.set(flag, source, text(value)?);
             } else if source.starts_with("ETCD_") || source.starts_with("RAFT_KV_") {
-                self.notices.push(format!("ignoring {source}: etcd has no such setting"));
+                let key = source.strip_prefix("ETCD_").unwrap_or(&source).to_ascii_lowercase();
+                self.add_unknown(source, "", &key, &value.to_string_lossy());
             }
         }
         Ok(())
+    }
+
+    fn add_unknown(&mut self, source: String, section: &str, key: &str, value: &str) {
+        self.notices.push(format!("ignoring {source}: etcd has no such setting"));
+        if switch(value) != Ok(false) {
+            let section = section.replace('_', "-");
+            let name = flag_name(&section, &key.replace('_', "-"));
+            self.unknown.push(Unknown { source, section, name });
+        }
     }
 
     /// Lowers the `value` of `flag` to `max`, with a notice. etcd has no such ceiling.
@@ -138,8 +161,8 @@ impl Settings {
                 (None, None) if section.is_empty() && value.is_mapping() => {
                     self.read_section(file, &format!("{key}."), value)?;
                 }
-                (None, _) => {
-                    self.notices.push(format!("ignoring {source}: etcd has no such setting"));
+                (None, value) => {
+                    self.add_unknown(source, section, &key, &value.unwrap_or_default())
                 }
                 (Some(_), None) => return Err(format!("{source} has a map; give a value")),
             }

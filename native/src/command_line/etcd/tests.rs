@@ -120,6 +120,33 @@ fn a_port_for_http_has_no_data_without_the_gateway() {
 }
 
 #[test]
+fn unknown_setting_is_refused_only_if_a_check_is_missing() {
+    let https = "listen-client-urls: https://a:1\nclient-transport-security:\n  cert-file: c\n  \
+                 key-file: k\n";
+    for (text, is_refused) in [
+        (format!("{https}  client_cert_auth: true\n  trusted_ca_file: ca"), true),
+        (format!("{https}  ca: ca"), true),
+        (format!("{https}  trusted-ca-file: ca\n  allowed_hostname: x"), true),
+        (format!("{https}  trusted-ca-file: ca\n  crl-file: list"), true),
+        ("client_transport_security: {trusted-ca-file: ca}".to_owned(), true),
+        ("peer-transport-security: {trusted_ca_file: ca}".to_owned(), true),
+        (format!("{https}  trusted-ca-file: ca\n  client_cert_auth: true"), false),
+        (format!("{https}  client_cert_auth: false"), false),
+        (format!("{https}colour: blue"), false),
+    ] {
+        let (_dir, file) = temporary(&text);
+        let refusal = run(&format!("etcd --config-file={file}")).err();
+        assert_eq!(
+            refusal.map(|it| it.contains("a check may be missing")),
+            is_refused.then_some(true),
+            "{text}"
+        );
+    }
+    assert!(run(&format!("ETCD_TRUSTED_CAFILE=ca etcd {HTTPS}")).is_err());
+    assert!(run(&format!("ETCD_VERSION=3.5 ETCD_ROOT_PASSWORD=x etcd {HTTPS}")).is_ok());
+}
+
+#[test]
 fn a_restriction_that_cannot_take_effect_is_refused() {
     let (_dir, file) = temporary("peer-transport-security: {trusted-ca-file: ca}");
     for flags in [
