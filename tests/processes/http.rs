@@ -4,11 +4,14 @@ use crate::harness::{Cluster, WAIT_TIMEOUT, http, wait_until};
 use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 /// Longer than a node's timeout for the first request on a connection.
 const IDLE: Duration = Duration::from_secs(6);
+
+/// Longer than a node waits for a client to close only its side.
+const GIVE_UP_AFTER: Duration = Duration::from_millis(300);
 
 /// Writes a whole request before it reads the response, and returns that without decoding it.
 /// Tests that do not depend on this use [`call`].
@@ -221,4 +224,95 @@ fn post_may_name_any_host_unless_it_comes_from_a_page() {
     assert!(!is_denied("Host: etcd:2379"));
     assert!(is_denied("Host: evil.example\r\nOrigin: http://evil.example"));
     assert!(is_denied(&format!("Host: {}\r\nOrigin: http://evil.example", cluster.address(1))));
+}
+
+#[test]
+fn page_from_an_allowed_origin_can_read_every_response() {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.add_flags(["--allow-host", "app.example:3000"]);
+    cluster.start_node(1);
+    cluster.wait_until_ready();
+    call_json(
+        cluster.address(1),
+        "POST /v3/auth/user/add",
+        r#"{"name": "root", "password": "pw"}"#,
+    );
+    assert_eq!(cluster.cli(["--timeout=50", "auth", "enable"]).code, 0);
+    let from = |origin: &str, line: &str, headers: &str| {
+        let headers = format!("Origin: http://{origin}:3000\r\n{headers}");
+        let (status, head, _) = call(cluster.address(1), line, headers.trim(), "");
+        (status, head.contains(&format!("access-control-allow-origin: http://{origin}")), head)
+    };
+    let preflight = "Access-Control-Request-Method: PUT\r\n\
+                     Access-Control-Request-Headers: authorization";
+    let (status, is_readable, head) = from("app.example", "OPTIONS /v1/kv/key", preflight);
+    assert!(status == 200 && is_readable && head.contains("headers: authorization"), "{head}");
+    let (status, is_readable, head) = from("app.example", "PUT /v1/kv/key", "");
+    assert!(status == 401 && is_readable && head.contains("raft-revision"), "{head}");
+    for line in ["OPTIONS /v1/kv/key", "PUT /v1/kv/key", "GET /readyz"] {
+        assert!(!from("evil.example", line, preflight).1, "{line}");
+    }
+    // As from etcd 3.7 on, this call needs no log-in.
+    assert_eq!(call_json(cluster.address(1), "POST /v3/auth/status", "{}")["enabled"], true);
+}
+
+#[test]
+fn transaction_and_lease_need_no_base64() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let address = cluster.address(1);
+    let lease = call_json(address, "POST /v1/lease?ttl=600", "")["lease"].clone();
+    let take = json!({
+        "compare": [{ "keys": { "key": "owner" }, "target": { "version": 0 } }],
+        "success": [{ "put": { "key": "owner", "value": "Ann", "lease": lease } }],
+        "failure": [{ "range": { "keys": { "key": "owner" } } }],
+    });
+    let txn = |txn: &Value| call_json(address, "POST /v1/txn", &txn.to_string());
+    assert_eq!(txn(&take)["succeeded"], true);
+    let item = txn(&take)["results"][0]["range"]["items"][0].clone();
+    assert_eq!((&item["value"], &item["lease"]), (&json!("Ann"), &lease));
+
+    let put = |put: Value| json!({ "success": [{ "txn": { "success": [{ "put": put }] } }] });
+    let delete_all = json!({ "failure": [{ "delete": { "keys": { "prefix": "" } } }] });
+    for (refused, cause) in [
+        (put(json!({ "key": "owner", "value": null })), "keep_value"),
+        (put(json!({ "key": "owner" })), "keep_value"),
+        (put(json!({ "key": "owner", "value": "Bob", "keep_value": true })), "both"),
+        (delete_all.clone(), "?all"),
+    ] {
+        let (status, _, body) = call(address, "POST /v1/txn", "", refused.to_string());
+        assert!(status == 400 && body.contains(cause), "{refused}: {body}");
+    }
+    call_json(address, "POST /v1/txn?all", &delete_all.to_string());
+    txn(&put(json!({ "key": "owner", "keep_value": true })));
+    call_json(address, &format!("DELETE /v1/lease/{}", lease.as_str().unwrap()), "");
+    assert_eq!(call(address, "GET /v1/kv/owner", "", "").2, "Ann");
+    assert_eq!(call(address, "POST /v1/lease", "", "").0, 400);
+}
+
+#[test]
+fn client_that_gives_up_cancels_its_write_and_one_that_closes_at_once_gets_its_response() {
+    let mut cluster = Cluster::start_with_size(2, 0);
+    let leader = cluster.leader();
+    let address = cluster.address(leader).to_owned();
+    let put = || {
+        let mut stream = TcpStream::connect(&address).unwrap();
+        let request = "PUT /v1/kv/key HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n";
+        stream.write_all(request.as_bytes()).unwrap();
+        stream
+    };
+    let mut impatient = put();
+    impatient.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(status(&mut impatient), "HTTP/1.1 200 OK");
+
+    // Without a quorum the node would try for seconds, and then respond with an error.
+    cluster.kill(3 - leader);
+    let mut stream = put();
+    wait_until("the node has the write", || {
+        call(&address, "GET /metrics", "", "").2.contains("etcd_server_proposals_pending 1")
+    });
+    stream.set_read_timeout(Some(GIVE_UP_AFTER)).unwrap();
+    assert!(stream.read(&mut [0]).is_err());
+    stream.shutdown(Shutdown::Write).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    assert_eq!(stream.read(&mut [0]).unwrap(), 0);
 }

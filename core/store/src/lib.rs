@@ -16,6 +16,7 @@ pub mod collections;
 pub mod fair;
 pub mod files;
 mod store;
+pub mod typed;
 pub mod values;
 
 pub use store::{

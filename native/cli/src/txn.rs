@@ -5,8 +5,9 @@ use super::output::{Output, escape, print};
 use super::values::read_text;
 use raft_kv_admin::escape::first_hidden;
 use raft_kv_client::Client;
-use raft_kv_protocol::api::{Item, Op, OpResult, Txn, TxnResult};
+use raft_kv_protocol::api::{Item, OpResult, TxnResult};
 use raft_kv_protocol::wire::CLIENT_FRAME_BYTES_CEILING;
+use raft_kv_store::typed::TypedTxn;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
@@ -22,20 +23,11 @@ Executes "success" if all comparisons hold. Otherwise executes "failure" and exi
   comparison  keys, target, and "relation": "equal" (default), "not_equal", "greater" or "less"
   target      {"value": V}, {"version": N}, {"create_revision": N}, {"mod_revision": N} or
               {"lease": ID}; a missing key has version 0
-  put         key, value, and optionally "lease": ID and "previous": true; a value of null
-              keeps the current one
+  put         key, value, and optionally "lease": ID and "previous": true;
+              "keep_value": true in place of the value keeps the current one
   delete      keys, and optionally "previous": true
   range       keys, and optionally "revision", "limit", "keys_only" and "count_only"
   txn         a nested transaction"#;
-
-/// Whether any branch has a delete from the lowest possible key on, without an end.
-fn deletes_all(txn: &Txn) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|op| match op {
-        Op::Delete(delete) => delete.keys.contains(&[0]) && delete.keys.end().is_none(),
-        Op::Txn(nested) => deletes_all(nested),
-        _ => false,
-    })
-}
 
 pub(super) async fn run(
     client: &Client,
@@ -43,16 +35,16 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<(), CliError> {
     let input = read_text(CLIENT_FRAME_BYTES_CEILING)?;
-    let txn: Txn = serde_json::from_str(&input).map_err(|error| {
+    let txn: TypedTxn = serde_json::from_str(&input).map_err(|error| {
         let problem = escape(error.to_string().as_bytes()) + &first_hidden(&input);
         CliError::usage(format!("invalid transaction ({problem}); see raft-cli txn --help"))
     })?;
-    if deletes_all(&txn) && !allow_delete_all {
+    if txn.can_delete_all() && !allow_delete_all {
         return Err(CliError::usage(
             "the transaction can delete every key; add --allow-delete-all",
         ));
     }
-    let result = client.txn(txn).await?;
+    let result = client.txn(txn.into()).await?;
     let printed = if output.json {
         output.json(&without_receipts(json!(result)))
     } else {

@@ -1,5 +1,5 @@
-//! The HTTP API: keys at `/v1/kv/{key}`, watches at `/v1/watch/{key}`, leases at `/v1/lease/{id}`,
-//! status and health checks, and the web page.
+//! The HTTP API: keys at `/v1/kv/{key}`, watches at `/v1/watch/{key}`, transactions at `/v1/txn`,
+//! leases at `/v1/lease`, status and health checks, and the web page.
 
 mod keys;
 mod lease;
@@ -7,6 +7,7 @@ mod preconditions;
 mod probes;
 pub(crate) mod query;
 pub(crate) mod response;
+pub(crate) mod txn;
 mod watch;
 
 use crate::api::auth::{self, Remote};
@@ -39,6 +40,8 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         .route("/v1/kv/{*key}", any(serve_key))
         .route("/v1/watch/", read_only(get(serve_watch)))
         .route("/v1/watch/{*key}", read_only(get(serve_watch)))
+        .route(txn::PATH, any(serve_txn))
+        .route("/v1/lease", any(grant_lease))
         .route("/v1/lease/{id}", any(serve_lease))
         .route("/v1/login", any(log_in))
         .route("/v1/status", read_only(get(status)))
@@ -96,6 +99,23 @@ async fn serve_watch(
     head: Parts,
 ) -> HttpResponse {
     or_rejection(async { watch::serve(&api, &context, key_of(&head.uri)?, &head).await }.await)
+}
+
+async fn serve_txn(
+    State(api): State<Arc<Api>>,
+    Extension(context): Extension<CallContext>,
+    head: Parts,
+    body: Body,
+) -> HttpResponse {
+    or_rejection(txn::serve(&api, &context, &head, received(body).await).await)
+}
+
+async fn grant_lease(
+    State(api): State<Arc<Api>>,
+    Extension(context): Extension<CallContext>,
+    head: Parts,
+) -> HttpResponse {
+    or_rejection(lease::grant(&api, &context, &head).await)
 }
 
 async fn serve_lease(

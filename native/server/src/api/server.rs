@@ -5,6 +5,7 @@
 //! A WebSocket client's does so only [while the node is quiet](crate::api::websocket::placement).
 
 mod body;
+mod cors;
 mod gate;
 mod http2;
 mod refusals;
@@ -59,7 +60,7 @@ use tokio::sync::{Semaphore, SetOnce, watch};
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
-use tower_service::Service;
+use tower::Service;
 use upload::Upload;
 
 /// The name of the threads that serve HTTP.
@@ -368,8 +369,12 @@ async fn serve_connection(
     let service = service_fn(|request| {
         // The gate runs before hyper spawns a task, so that only charged calls pile up.
         let cancellation = newest_call.as_ref().and_then(NewestCall::take);
-        let mut handling = Box::pin(connection.clone().handle(request, cancellation));
-        match handling.as_mut().now_or_never() {
+        let mut handling = if connection.is_from_allowed_page(&request) {
+            connection.clone().handle_for_page(request, cancellation).left_future()
+        } else {
+            Box::pin(connection.clone().handle(request, cancellation)).right_future()
+        };
+        match (&mut handling).now_or_never() {
             Some(response) => ready(response).left_future(),
             None => handling.right_future(),
         }
@@ -391,8 +396,8 @@ async fn serve_connection(
         sleep(CONNECTION_AGE_MAX + IDLE_TIMEOUT).await;
         pending_unless(!has_streams.initialized()).await;
     };
-    // Because of `half_close`, hyper would not notice that a client has given up, or that the client
-    // of a quiet watch has left.
+    // Because of `half_close`, hyper would not notice that a client has given up, or that the
+    // client of a quiet watch has left.
     let abandoned = async {
         pending_unless(!is_http2).await;
         let silence = client_closed.await;

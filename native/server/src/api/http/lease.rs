@@ -1,4 +1,4 @@
-//! `/v1/lease/{id}`: shows, renews and revokes a lease.
+//! `/v1/lease` grants a lease, and `/v1/lease/{id}` shows, renews and revokes one.
 
 use crate::api::Api;
 use crate::api::http::query::{LEASE_ADVICE, Query, parse_lease};
@@ -11,6 +11,22 @@ use raft_kv_protocol::api::{LeaseInfo, Read, Write};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Revision;
 use serde_json::json;
+
+/// Handles a request for a new lease.
+pub(super) async fn grant(
+    api: &Api,
+    context: &CallContext,
+    head: &Parts,
+) -> Result<HttpResponse, Error> {
+    if head.method != Method::POST {
+        return Ok(not_allowed("POST"));
+    }
+    let mut query = Query::parse(&head.uri)?;
+    let ttl = query.positive("ttl")?;
+    query.finish()?;
+    let ttl = ttl.ok_or_else(|| invalid("a lease needs a time to live; add ?ttl=SECONDS"))?;
+    Ok(describe(api.call(context, Write::Grant { id: None, ttl }.into()).await?.try_into()?))
+}
 
 /// Handles a request for the lease with the hexadecimal `id`.
 pub(super) async fn serve(
@@ -32,6 +48,9 @@ pub(super) async fn serve(
         }
         _ => return Ok(not_allowed("GET, HEAD, POST, DELETE")),
     };
-    let LeaseInfo { ttl, remaining, .. } = api.call(context, request).await?.try_into()?;
-    Ok(json(StatusCode::OK, &json!({ "lease": id, "ttl": ttl, "remaining": remaining })))
+    Ok(describe(api.call(context, request).await?.try_into()?))
+}
+
+fn describe(LeaseInfo { id, ttl, remaining, .. }: LeaseInfo) -> HttpResponse {
+    json(StatusCode::OK, &json!({ "lease": id, "ttl": ttl, "remaining": remaining }))
 }

@@ -10,8 +10,8 @@ use super::routes::{Access, Route};
 use super::upload::Upload;
 use crate::api::auth::ANONYMOUS_BYTES_MAX;
 use crate::api::etcd::{self, DirectCall};
-use crate::api::http::is_grpc;
 use crate::api::http::response::{HttpResponse, rejection};
+use crate::api::http::{is_grpc, txn};
 use crate::budget::{Charge, ELEMENT_BYTES, Tenant};
 use crate::inbox::{CallContext, Format};
 use crate::options::Traffic;
@@ -136,8 +136,17 @@ impl Connection {
         match route.access {
             // A prober may not know the node's host name.
             Access::Probe => Ok(()),
-            _ if self.channel.is_encrypted => api.hosts.check_tls_request(request),
-            _ => api.hosts.check_request(request),
+            _ => self.check_origin(request),
+        }
+    }
+
+    /// Checks that the request does not come from a foreign web page.
+    pub(super) fn check_origin<B>(&self, request: &Request<B>) -> Result<(), Error> {
+        let hosts = &self.shared.api.hosts;
+        if self.channel.is_encrypted {
+            hosts.check_tls_request(request)
+        } else {
+            hosts.check_request(request)
         }
     }
 
@@ -174,7 +183,9 @@ impl Connection {
         charge: &mut Charge,
         login: Result<(), Error>,
     ) -> Result<Bytes, Error> {
-        let limit = match route.format {
+        // The body of a transaction is limited and measured like the gateway's JSON.
+        let format = if request.uri().path() == txn::PATH { Format::Gateway } else { route.format };
+        let limit = match format {
             _ if login.is_err() => ANONYMOUS_BYTES_MAX,
             Format::Protobuf => self.shared.api.message_bytes_max() + etcd::PREFIX_BYTES,
             // This fits the largest message in base64.
@@ -184,7 +195,7 @@ impl Connection {
         let mut body = match upload.read_all(route.format == Format::Protobuf, limit, charge).await
         {
             // The limit that the sender has to meet is that of the keys and values.
-            Err(Error::TooLarge { actual, .. }) => {
+            Err(Error::TooLarge { actual, limit: exceeded }) if exceeded == limit as u64 => {
                 let limit = self.shared.api.inbox.limits().request_bytes_max as u64;
                 return login.and(Err(Error::TooLarge { limit, actual }));
             }
@@ -195,7 +206,7 @@ impl Connection {
         if route.format == Format::Protobuf {
             body.truncate(etcd::framed_length(&body).unwrap_or(usize::MAX));
         }
-        let elements = etcd::count_elements(route.format, request.uri().path(), &body)?;
+        let elements = etcd::count_elements(format, request.uri().path(), &body)?;
         charge.grow(elements.saturating_sub(4) * ELEMENT_BYTES)?;
         Ok(body)
     }

@@ -1,7 +1,7 @@
 //! What the gate needs to know about each path. Any path that is not named here needs a log-in.
 
 use crate::api::admission::is_probe;
-use crate::api::etcd;
+use crate::api::{etcd, http};
 use crate::inbox::Format;
 use crate::transport::PEER_PATH;
 use hashbrown::HashMap;
@@ -49,6 +49,8 @@ fn etcd_route(name: &str, format: Format) -> Route {
         "Auth.Authenticate" | "Health.Check" => Access::Public,
         // etcd's clients log in again only if a watch is refused within its stream.
         "Watch.Watch" | "Health.Watch" => Access::Open,
+        // As from etcd 3.7 on, a client can ask whether it has to log in.
+        "Auth.AuthStatus" => Access::Open,
         _ => Access::Closed,
     };
     let purpose = match name {
@@ -100,6 +102,7 @@ impl Routes {
         let purpose = match *request.method() {
             _ if is_stream => Purpose::Watch,
             Method::PUT => Purpose::Write,
+            Method::POST if path == http::txn::PATH || path == "/v1/lease" => Purpose::Write,
             Method::GET | Method::HEAD if is_key => Purpose::Read,
             _ => Purpose::Control,
         };
