@@ -198,7 +198,7 @@ fn every_api_refuses_no_credentials_a_forged_token_and_another_user() {
     ok(&cluster, &format!("bundle {}", cluster.dir().join("bundle").display()));
     let bundle = std::fs::read(cluster.dir().join("bundle")).unwrap();
     let written = cluster.transcript() + &String::from_utf8_lossy(&bundle);
-    assert!([PASSWORD, &ann, "$argon2"].iter().all(|secret| !written.contains(secret)));
+    assert!([PASSWORD, &ann, "$2a$10$"].iter().all(|secret| !written.contains(secret)));
 }
 
 fn try_http(address: &str, intruder: &Intruder) {
@@ -235,6 +235,8 @@ fn try_gateway(address: &str, intruder: &Intruder) {
         let body = match path {
             // A refused watch leaves its stream open, so `try_grpc` covers it.
             "watch" | "auth/authenticate" => continue,
+            // Anyone may ask, but a forged token is refused.
+            "auth/status" if intruder.reason != AuthError::InvalidToken => continue,
             "lease/grant" | "cluster/member/list" | "maintenance/status" if intruder.is_user() => {
                 continue;
             }

@@ -37,8 +37,8 @@ pub struct NodeOptions {
     pub id: NodeId,
     /// The address at which other nodes reach this one.
     pub address: String,
-    /// If set, new passwords are hashed with bcrypt at this cost (4 to 14), so that etcd can verify
-    /// them. Otherwise only a cluster that came from etcd uses bcrypt, and others use Argon2id.
+    /// The cost of bcrypt for new passwords (4 to 14). The default is 10, or the cost of the
+    /// passwords of a cluster that came from etcd.
     pub bcrypt_cost: Option<u32>,
     /// The name and the client URLs that the node publishes.
     pub profile: Profile,
@@ -153,7 +153,7 @@ impl NodeOptions {
     pub const STATE_CHECK_SECONDS: u32 = 300;
 
     /// The default of [`NodeOptions::etcd_version`].
-    pub const ETCD_VERSION: &str = "3.6.5";
+    pub const ETCD_VERSION: &str = "3.7.5";
 
     /// The default options of an initial member. `cluster` has the `host:port` of all initial
     /// members, in the same order on each, and `id` is this node's 1-based position in it.

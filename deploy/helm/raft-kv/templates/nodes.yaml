@@ -82,9 +82,9 @@ spec:
 {{- if ne (empty .Values.tls.nodeSecret) (eq (first $live.spec.template.spec.volumes).secret.secretName (print $name "-node")) }}
 {{- fail "nodes with different CAs cannot connect; make this change with maintenance=true, and then set that to false" }}
 {{- end }}
-{{- /* Kubernetes restarts the last pod first, whatever the state of the others. */}}
+{{- /* Before 1.37, Kubernetes restarts the last pod first, whatever the state of the others. */}}
 {{- $ready := include "raft-kv.readyIds" (list . $count) | fromJsonArray }}
-{{- if and (has (toString $count) $ready) (eq (len $ready) (div $count 2 | add1 | int)) }}
+{{- if and (semverCompare "<1.37-0" .Capabilities.KubeVersion.Version) (has (toString $count) $ready) (eq (len $ready) (div $count 2 | add1 | int)) }}
 {{- fail (printf "only the pods %v are ready, so a restart would lose the quorum; repair the others, or accept an outage with: kubectl annotate statefulset %s raft-kv/pod-" $ready $name) }}
 {{- end }}
 {{- end }}

@@ -14,6 +14,7 @@ use std::io::{self, BufRead};
 const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
 const CHECKSUM: i64 = 4;
+const SNAPSHOT: i64 = 5;
 
 /// The types of entries, and of changes of the configuration.
 const NORMAL: i32 = 0;
@@ -99,7 +100,16 @@ struct Snap {
     metadata: Option<SnapMetadata>,
 }
 
+/// The log's record of a snapshot. It has the members from etcd 3.5 on.
 #[derive(Message)]
+struct SnapshotRecord {
+    #[prost(uint64, tag = "1")]
+    index: u64,
+    #[prost(message, optional, tag = "3")]
+    members: Option<ConfState>,
+}
+
+#[derive(Clone, Message)]
 struct SnapMetadata {
     #[prost(message, optional, tag = "1")]
     members: Option<ConfState>,
@@ -107,7 +117,7 @@ struct SnapMetadata {
     index: u64,
 }
 
-#[derive(Message)]
+#[derive(Clone, Message)]
 struct ConfState {
     #[prost(uint64, repeated, packed = "false", tag = "1")]
     voters: Vec<u64>,
@@ -128,6 +138,8 @@ pub(super) struct Log {
     pub(super) last_write: u64,
     /// The changes of the configuration, each with its index.
     changes: Vec<(u64, ConfChange)>,
+    /// The latest snapshot whose record has the members.
+    snapshot: SnapMetadata,
     crc: u32,
 }
 
@@ -175,6 +187,11 @@ impl Log {
             return Err(corrupt());
         } else if record.kind == METADATA {
             Metadata { node: self.node, cluster: self.cluster } = parse(&record.data)?;
+        } else if record.kind == SNAPSHOT {
+            let SnapshotRecord { index, members } = parse(&record.data)?;
+            if members.is_some() {
+                self.snapshot = SnapMetadata { members, index };
+            }
         } else if record.kind == ENTRY {
             let Entry { kind, index, data } = parse(&record.data)?;
             if self.first == 0 {
@@ -206,14 +223,16 @@ impl Log {
         is_initial.then_some(changes)
     }
 
-    /// The IDs of all members, given the newest `.snap` file. One whose addition was rejected is
-    /// included.
+    /// The IDs of all members, given the newest `.snap` file, of which etcd 3.8 writes none. A
+    /// member whose addition was rejected is included.
     ///
     /// # Errors
     /// The file is corrupt, or the log does not continue it.
     pub(super) fn members(&self, snap: Option<&[u8]>) -> io::Result<BTreeSet<u64>> {
         let SnapFile { crc, data } = parse(snap.unwrap_or_default())?;
-        let SnapMetadata { members, index } = parse::<Snap>(&data)?.metadata.unwrap_or_default();
+        let of_file = parse::<Snap>(&data)?.metadata.unwrap_or_default();
+        let SnapMetadata { members, index } =
+            if self.snapshot.index > of_file.index { self.snapshot.clone() } else { of_file };
         if crc != crc32c(0, &data) || self.first > index.saturating_add(1) {
             return Err(corrupt());
         }

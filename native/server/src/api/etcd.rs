@@ -70,7 +70,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::server::NamedService;
 use tonic::{Code, Status};
-use tower_service::Service;
+use tower::Service;
 
 /// The routes of the etcd API: the gRPC paths, `/version`, `/health`, `/v3/*` and `/v3beta/*`.
 pub(crate) fn router(api: Arc<Api>) -> Router {

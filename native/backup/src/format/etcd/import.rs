@@ -29,7 +29,7 @@ use raft_kv_store::restore::Import;
 use std::io::{Read, Seek};
 
 /// The known values of `storageVersion`, which etcd writes from 3.6 on. They have the same records.
-const STORAGE_VERSIONS: [&[u8]; 4] = [b"", b"3.5.0", b"3.6.0", b"3.7.0"];
+const STORAGE_VERSIONS: [&[u8]; 5] = [b"", b"3.5.0", b"3.6.0", b"3.7.0", b"3.8.0"];
 
 /// How much of a name or key a message shows.
 const SHOWN_BYTES_MAX: usize = 100;
@@ -106,7 +106,7 @@ impl<F: Read + Seek> Decoder<'_, F> {
                 STORAGE_VERSION if !STORAGE_VERSIONS.contains(&&value[..]) => {
                     return Err(FormatError::Incompatible(format!(
                         "it has etcd's storage version {}; use a newer raft-kv, or downgrade etcd \
-                         to 3.7",
+                         to 3.8",
                         quote(&value)
                     )));
                 }

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use raft_kv_backup::etcd_messages::{permission, permission_message};
 use raft_kv_etcd_api::etcdserverpb::{self as pb, auth_server::Auth};
 use raft_kv_net::password;
-use raft_kv_protocol::api::{AuthChange, AuthInfo, AuthQuery, Read, Secret, Write};
+use raft_kv_protocol::api::{AuthChange, AuthInfo, AuthQuery, Caller, Read, Secret, Write};
 use raft_kv_protocol::error::{AuthError, Error};
 use raft_kv_protocol::wire::Credentials;
 use std::net::IpAddr;
@@ -36,7 +36,10 @@ impl Auth for Backend {
         &self,
         _: Request<pb::AuthStatusRequest>,
     ) -> Answer<pb::AuthStatusResponse> {
-        let AuthInfo::Status { enabled, revision, .. } = self.query(AuthQuery::Status).await?
+        // Anyone may ask. The store itself answers only an administrator or a node.
+        let mut as_node = self.clone();
+        as_node.context.caller = Caller::Node;
+        let AuthInfo::Status { enabled, revision, .. } = as_node.query(AuthQuery::Status).await?
         else {
             return Err(errors::unexpected_reply());
         };

@@ -129,6 +129,11 @@ impl Backend {
             revision: revision.0.cast_signed(),
             // etcd never reports term 0.
             raft_term: term.0.max(1),
+            // etcd 3.8 adds this hint. A strict reader of the gateway's JSON would refuse it.
+            leader_id: match self.leader() {
+                Some(leader) if self.context.format == Format::Protobuf => leader.0,
+                _ => 0,
+            },
         })
     }
 

@@ -27,7 +27,7 @@ use serde_json::json;
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
 use tonic::{Code, Status};
-use tower_service::Service as _;
+use tower::Service as _;
 
 /// Converting a byte takes about as long as copying this many.
 const WORK_FACTOR: usize = 32;
