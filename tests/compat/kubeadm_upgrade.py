@@ -218,7 +218,7 @@ class Kubeadm:
     def assert_no_file_was_copied(self):
         copies = list(ETC.glob("tmp/kubeadm-backup-etcd-*"))
         assert any(any(it.iterdir()) for it in copies), "kubeadm has copied no directory"
-        same([file for it in copies for file in it.rglob("*") if not file.is_dir()], [])
+        same([file for it in copies for file in it.iterdir() if not file.is_symlink()], [])
 
     def check_new_cluster_runs_on_raft_kv(self):
         version = self.install_kubernetes(self.old)

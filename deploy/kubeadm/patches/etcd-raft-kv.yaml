@@ -4,7 +4,7 @@ spec:
   securityContext:
     runAsUser: 0
     runAsGroup: 0
-  # kubeadm mounts only `etcd.local.dataDir`, which stays empty because an upgrade copies it.
+  # kubeadm mounts only `etcd.local.dataDir`, which is a link so that an upgrade copies nothing.
   # Both paths must equal `data-dir` in `etcd.local.extraArgs`.
   containers:
     - name: etcd
