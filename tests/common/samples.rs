@@ -1196,6 +1196,8 @@ fn recover_frames() -> Vec<(String, Frame)> {
             Frame::LogIn(Credentials::DataDirectory(Secret::new("s"))),
         ),
         ("recovery".to_owned(), Frame::Recovery(Ok(Box::new(report)))),
+        ("get_old_copies".to_owned(), Frame::GetOldCopies),
+        ("old_copies".to_owned(), Frame::OldCopies(Ok(vec!["data/member/etcd".to_owned()]))),
         ("recovery_declined".to_owned(), Frame::Recovery(Err("it has a leader".to_owned()))),
     ];
     for (name, step) in steps {

@@ -145,4 +145,16 @@ fn settings_files_connect_a_client_until_its_certificate_is_revoked() {
     assert_eq!(run(&cluster, "--json certs revoke certs ann").json()["revoked"], 2);
     wait_until("both are refused", || users.iter().all(|line| bare(line).code == 7));
     assert_eq!(run(&cluster, "get a").code, 0);
+    let checked = bare("certs check --ca-file certs/ca.crt old/client.ann.crt certs/node.crt");
+    let verdicts = Vec::from_iter(checked.stdout.lines().map(|line| &line[..4]));
+    assert!(verdicts == ["FAIL", "OK  "] && checked.stdout.contains("revoked"), "{checked:?}");
+
+    // Without root's certificate, the command presents the node's, whose user does not exist.
+    for line in ["user add root --no-password", "auth enable"] {
+        assert_eq!(run(&cluster, line).code, 0);
+    }
+    fs::remove_dir_all(cluster.dir().join("raft-kv")).unwrap();
+    fs::remove_file(cluster.certs_dir().join("client.root.key")).unwrap();
+    let doctor = bare("doctor");
+    assert!(doctor.code == 1 && doctor.stdout.contains("names no user"), "{doctor:?}");
 }

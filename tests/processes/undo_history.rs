@@ -160,7 +160,7 @@ fn resynced_node_gets_nothing_that_was_purged() {
     let mut cluster = Cluster::start();
     ok(&cluster, "set key secret");
     ok(&cluster, "set key public");
-    ok(&cluster, "purge --yes");
+    ok(&cluster, "purge --all --yes");
     ok(&cluster, "delete key");
     compact_into_journal(&cluster);
     cluster.wipe(3).unwrap();
@@ -194,6 +194,11 @@ fn purged_key_leaves_all_files_while_its_record_and_the_undo_of_others_stay() {
     cluster.start_node(3);
     cluster.diagnostics(3).wait_for("the purge", |line| line.contains("is complete on this node"));
     restart(&mut cluster);
+
+    let copy = cluster.data_dir(2).join("before-restore-1799000000");
+    fs::create_dir(&copy).unwrap();
+    let purged = cluster.cli(["--timeout", "50", "purge", "key", "--yes"]);
+    assert!(purged.code == 1 && purged.stderr.contains(copy.to_str().unwrap()), "{purged:?}");
 
     let history = ok(&cluster, "history key");
     let values = history.lines().map(|line| line.rsplit('\t').next().unwrap());

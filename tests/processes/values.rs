@@ -26,7 +26,7 @@ fn large(text: &str) -> String {
 
 /// Has every node write its values to a file, which a purge does at once.
 fn force_checkpoint(cluster: &Cluster) {
-    ok(cluster, "purge --yes");
+    ok(cluster, "purge --all --yes");
 }
 
 fn without_a_cache(size: usize) -> Cluster {
@@ -174,12 +174,12 @@ fn purge_needs_root_and_a_confirmation_and_names_the_node_that_it_has_not_reache
     let mut cluster = Cluster::start();
     enable(&mut cluster);
     leak(&cluster);
-    assert!(cli(&cluster, "purge").stderr.contains("not confirmed"));
-    assert_eq!(cli(&cluster, &format!("purge --yes --user ann:{PASSWORD}")).code, 7);
+    assert!(cli(&cluster, "purge --all").stderr.contains("not confirmed"));
+    assert_eq!(cli(&cluster, &format!("purge --all --yes --user ann:{PASSWORD}")).code, 7);
     assert!(ok(&cluster, "history leaked").contains(SECRET));
 
     cluster.kill(3);
-    let purge = cli(&cluster, "purge --yes");
+    let purge = cli(&cluster, "purge --all --yes");
     assert!(purge.code == 1 && purge.stderr.contains("the files of node 3;"), "{purge:?}");
     assert_eq!([1, 2, 3].map(|id| has_secret(&cluster, id)), [false, false, true]);
     cluster.start_node(3);
@@ -258,7 +258,7 @@ fn purge_is_finished_after_a_crash_at_any_of_its_steps() {
         let trace = cluster.dir().join(format!("{step:?}.trace"));
         let Some(tracer) = Tracer::kill_at(&cluster, 1, call, &targets, &trace) else { return };
         // On a busy machine, a traced node can take longer than the default timeout.
-        let arguments = ["--timeout=50", "purge", "--yes"];
+        let arguments = ["--timeout=50", "purge", "--all", "--yes"];
         let purge = Node::spawn(cli_command().envs(cluster.environment()).args(arguments));
         wait_until(&format!("the node reaches {step:?}"), || {
             fs::read_to_string(&trace).is_ok_and(|calls| calls.contains(call))

@@ -37,7 +37,7 @@ pub const VERSION: u8 = 10;
 /// The lowest protocol version that this build speaks.
 pub const VERSION_MIN: u8 = 7;
 
-/// The lowest protocol version with [`Frame::Recover`].
+/// The lowest protocol version with [`Frame::Recover`] and [`Frame::GetOldCopies`].
 pub const RECOVERY_VERSION: u8 = 10;
 
 /// The first byte of a hello, a welcome and a goodbye, and the oldest version with this handshake.
@@ -184,6 +184,10 @@ pub enum Frame {
     /// The response to [`Frame::Recover`], with the reason if the node declines. A backup comes in
     /// [`Frame::BackupChunk`]s instead.
     Recovery(Result<Box<Report>, String>),
+    /// Asks which old copies of its data the node has kept. It needs the role `root`.
+    GetOldCopies,
+    /// Their paths.
+    OldCopies(Result<Vec<String>, Error>),
 }
 
 /// Has no value, so that no [`Frame::Peer`] can be built or decoded.
@@ -376,6 +380,7 @@ impl Frame {
             Self::Hello(_) | Self::Welcome(_) | Self::Goodbye(_) => HANDSHAKE_VERSION,
             Self::Announce(_) | Self::Restore(_) => 8,
             Self::Recover(_) | Self::Recovery(_) => RECOVERY_VERSION,
+            Self::GetOldCopies | Self::OldCopies(_) => RECOVERY_VERSION,
             Self::Console | Self::GetLoad | Self::Load(_) => Load::VERSION_MIN,
             Self::Diagnostics(diagnostics) if !diagnostics.foreign_nodes.is_empty() => 8,
             _ if self.undo_status().is_some() => 9,
@@ -412,6 +417,7 @@ impl Frame {
             | Self::GetClients
             | Self::Console
             | Self::GetLoad
+            | Self::GetOldCopies
             | Self::GetMetrics => true,
             _ => false,
         }

@@ -89,6 +89,9 @@ pub(super) enum Command {
         /// The certificates, in PEM format
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
+        /// A file of revocation lists, as for a node
+        #[arg(long, value_name = "FILE")]
+        crl_file: Option<PathBuf>,
     },
 }
 
@@ -143,7 +146,7 @@ pub(super) fn run(
             Ok(options.out.map_or(Ok(()), |out| certificates::copy_revocations(&dir, &out))?)
         }
         Command::Revoke { dir, subject } => revoke::run(&dir, &subject, output),
-        Command::Check { files } => check::run(&files, paths, output),
+        Command::Check { files, crl_file } => check::run(&files, crl_file, paths, output),
         Command::Client { dir, name, monitor: true, options } => {
             let (stem, subject) = (client_stem(&name), "metrics and health only");
             issue(&dir, &options, &stem, subject, output, |ca, days| ca.monitor(&name, days))

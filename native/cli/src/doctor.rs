@@ -17,8 +17,8 @@ Examples:
   raft-cli doctor
   raft-cli --json doctor | jq '.checks[] | select(.level != \"ok\")'
 Prints one line per check: OK, WARN or FAIL, what was found, and what to do. The checks change
-nothing and need no quorum. Exits with 1 if a check fails, with 5 if no node responds, and with 0
-if there are only warnings.";
+nothing and need no quorum. Exits with 1 if a check fails or cannot be made, with 5 if no node
+responds, and with 0 if there are only warnings.";
 
 pub(super) async fn run(
     addresses: &[String],
@@ -37,7 +37,10 @@ pub(super) async fn run(
     let mut survey = survey?;
     let mut health = survey.judge(timeout).await;
     survey.require_response()?;
-    if let Some(validity) = options.tls.as_ref().and_then(|tls| tls.validity()) {
+    // This check alone must not pass for a look at the cluster.
+    if !health.checks.is_empty()
+        && let Some(validity) = options.tls.as_ref().and_then(|tls| tls.validity())
+    {
         let left = Duration::from_secs(validity.remaining_seconds().max(0).cast_unsigned());
         health.check_own_certificate(left, validity.is_due_for_renewal());
     }
@@ -107,6 +110,9 @@ fn report(health: &Health, output: &Output) -> Result<(), CliError> {
                 let level = name(*level).to_ascii_uppercase();
                 let advice = advice.as_ref().map_or(String::new(), |advice| format!("; {advice}"));
                 writeln!(out, "{level:<4}  {check:<12}  {found}{advice}")?;
+            }
+            if health.checks.is_empty() {
+                writeln!(out, "Nothing could be checked. {}", health.detail)?;
             }
             writeln!(out, "\n{}", health.title)
         })?;

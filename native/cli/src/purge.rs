@@ -1,19 +1,19 @@
 //! `raft-cli purge`: erases the old values of some keys, or all history, and waits until
 //! their bytes have left the nodes' files.
 
+use super::confirmation::{not_confirmed, the_cluster};
 use super::error::CliError;
 use super::output::{Output, count_keys, escape, warn};
 use super::question::ask;
 use super::shared::EXIT_OTHER;
 use super::survey::Survey;
-use super::values::bytes;
+use super::values::name;
 use clap::Args;
-use raft_kv_client::{Client, ClientError};
+use raft_kv_client::{Bytes, Client, ClientError};
 use raft_kv_protocol::api::{ChangePage, ChangeQuery, KeyRange, Range, Read};
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::request::{Request, Status};
 use serde_json::json;
-use std::ffi::OsString;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -21,18 +21,23 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli set db/password --stdin < new && raft-cli purge db/password
   raft-cli delete leaked/ --prefix && raft-cli purge leaked/ --prefix
-  raft-cli purge                     # remove the whole history, of all keys
+  raft-cli purge --all               # remove the whole history, of all keys
 Delete or replace the secret first: current values stay. With KEY, the history still shows who
-changed it and when, and other keys can still be read and undone. Without KEY, nothing that was
-changed before can be. Backups and archives are not changed.";
+changed it and when, and other keys can still be read and undone. With --all, nothing that was
+changed before can be. It fails if a node does not finish, or has kept an old copy of its data.
+Backups and archives are not changed.";
 
 #[derive(Args, Debug)]
 pub(super) struct PurgeArgs {
     /// The key whose old values to erase
-    key: Option<OsString>,
+    #[arg(value_parser = name(), required_unless_present = "all")]
+    key: Option<Bytes>,
     /// Erase those of all keys that start with KEY
     #[arg(long, requires = "key")]
     prefix: bool,
+    /// Remove the whole history, of all keys
+    #[arg(long, conflicts_with_all = ["key", "prefix"])]
+    all: bool,
     /// Do not ask first
     #[arg(long, short)]
     yes: bool,
@@ -47,21 +52,13 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// A node is given up once its files have not changed for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What no node can remove.
-const UNREACHED: &str = "backups, archives, removed members, and copies of a data directory, \
-    including its corrupt-* files and its folders before-restore-* and member/etcd, are not \
-    changed, nor are earlier logs in a --wal-dir";
-
 pub(super) async fn run(
-    PurgeArgs { key, prefix, yes }: PurgeArgs,
+    PurgeArgs { key, prefix, yes, .. }: PurgeArgs,
     mut survey: Survey,
     client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
-    let keys = key.map(bytes).map(if prefix { KeyRange::Prefix } else { KeyRange::Key });
-    if keys.as_ref().is_some_and(|keys| keys.start().is_empty()) {
-        return Err(CliError::usage("the key is empty; to remove all history, give none"));
-    }
+    let keys = key.map(if prefix { KeyRange::Prefix } else { KeyRange::Key });
     if let Some(keys) = &keys
         && !has_history(keys, client).await.unwrap_or(true)
     {
@@ -69,9 +66,8 @@ pub(super) async fn run(
         let key = escape(keys.start());
         warn(&format!("the history has no change of {key}; check its spelling{advice}"));
     }
-    if !yes && !ask(&question(keys.as_ref())) {
-        let message = "not confirmed, so nothing was removed; answer y, or add --yes".to_owned();
-        return Err(CliError::Other { code: "interrupted", message, exit_code: EXIT_OTHER });
+    if !yes && !ask(&question(keys.as_ref(), &the_cluster(&client.addresses()))) {
+        return Err(not_confirmed("removed"));
     }
     let (revision, kept) = match keys {
         Some(keys) => {
@@ -112,24 +108,43 @@ pub(super) async fn run(
     unreached.append(&mut waiting);
     unreached.sort();
 
-    let has_archive = backups.continuous.is_some();
-    let archive = if has_archive {
-        "this cluster has an archive, which still holds what was purged, and may lack the last \
-         second before that; start raft-cli backup --follow with a new URL, and delete the old \
-         archive once the new one has its first backup. Other "
-    } else {
-        ""
-    };
-    output.info(&format!("Note: {archive}{UNREACHED}."));
+    let mut problems = Vec::new();
     if !unreached.is_empty() {
-        let message = format!(
-            "the purge is committed, but the old bytes may still be in the files of {}; each \
-             finishes by itself once it runs, has caught up and has disk space; repeat the purge \
-             to confirm",
+        problems.push(format!(
+            "the old bytes may still be in the files of {}, of which each finishes by itself once \
+             it runs, has caught up and has disk space",
             list(&unreached)
+        ));
+    }
+    let members = Vec::from_iter(configuration.members.keys().copied());
+    for id in members.iter().filter(|id| !unreached.contains(id)) {
+        match old_copies_of(&mut survey, *id).await {
+            Some(paths) if paths.is_empty() => {}
+            Some(paths) => problems.push(format!(
+                "node {id} has kept old copies of its data, which you must delete: {}",
+                paths.join(", ")
+            )),
+            None => problems.push(format!(
+                "node {id} cannot tell whether it has old copies of its data, so check its disk \
+                 and its version"
+            )),
+        }
+    }
+    let has_archive = backups.continuous.is_some();
+    if has_archive {
+        warn(
+            "the cluster's archive still has what was purged; start raft-cli backup --follow with \
+             a new URL, and once that has its first backup, run raft-cli backup --erase with the \
+             old one",
         );
+    }
+    if !problems.is_empty() {
+        let problems = problems.join("; ");
+        let message =
+            format!("the purge is committed, but {problems}; then repeat the purge to confirm");
         return Err(CliError::Other { code: "incomplete", message, exit_code: EXIT_OTHER });
     }
+    output.info(&format!("Checked the data directories of {}.", list(&members)));
     let (value, text) = match kept {
         Some(kept) => (
             json!({ "revision": revision, "current_keys": kept, "has_archive": has_archive }),
@@ -152,6 +167,11 @@ async fn status_of(survey: &mut Survey, id: NodeId) -> Option<Status> {
     node.result.as_mut().ok()?.monitor.status().await.ok()
 }
 
+async fn old_copies_of(survey: &mut Survey, id: NodeId) -> Option<Vec<String>> {
+    let node = survey.nodes.iter_mut().find(|node| node.id == id)?;
+    node.result.as_mut().ok()?.monitor.old_copies().await.ok()?
+}
+
 fn list(nodes: &[NodeId]) -> String {
     let ids = Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", ");
     format!("{} {ids}", if nodes.len() == 1 { "node" } else { "nodes" })
@@ -170,10 +190,13 @@ async fn has_history(keys: &KeyRange, client: &Client) -> Result<bool, ClientErr
     Ok(false)
 }
 
-fn question(keys: Option<&KeyRange>) -> String {
+fn question(keys: Option<&KeyRange>, cluster: &str) -> String {
     let Some(keys) = keys else {
-        return "This removes all history for good, so nothing can be undone. Purge?".to_owned();
+        return format!(
+            "This removes all history from {cluster} for good, so nothing can be undone. Purge?"
+        );
     };
     let which = if let KeyRange::Key(_) = keys { "the key" } else { "all keys that start with" };
-    format!("This erases the old values of {which} {} for good. Purge?", escape(keys.start()))
+    let key = escape(keys.start());
+    format!("This erases the old values of {which} {key} from {cluster} for good. Purge?")
 }

@@ -116,6 +116,17 @@ impl Monitor {
         }
     }
 
+    /// Fetches the paths of the old copies of the node's data, unless its release cannot tell.
+    pub async fn old_copies(&mut self) -> Result<Option<Vec<String>>, ClientError> {
+        if self.welcome.version < RECOVERY_VERSION {
+            return Ok(None);
+        }
+        match self.ask(&Frame::GetOldCopies).await? {
+            Frame::OldCopies(paths) => Ok(Some(paths?)),
+            _ => Err(self.unexpected()),
+        }
+    }
+
     /// Has the node count this connection as a [console's](Frame::Console), if its release can.
     pub async fn mark_as_console(&mut self) -> Result<(), ClientError> {
         match &mut self.connection {

@@ -15,8 +15,9 @@
 //! | [`measurements`] | The durations of fsyncs, and the events and samples that a node keeps |
 //!
 //! [`identity`] says whose directory it is, [`markers`] has the small files that a start leaves,
-//! and [`quarantine`] sets corrupt files aside. The remaining modules are what its threads share
-//! with those of the server: errors, a way to stop the node, and file descriptors.
+//! [`quarantine`] sets corrupt files aside, and [`old_copies`] finds all that was set aside. The
+//! remaining modules are what its threads share with those of the server: errors, a way to stop the
+//! node, and file descriptors.
 
 pub mod background;
 pub mod clones;
@@ -28,6 +29,7 @@ pub mod identity;
 pub mod log;
 pub mod markers;
 pub mod measurements;
+pub mod old_copies;
 mod place;
 pub mod quarantine;
 pub mod reports;

@@ -3,5 +3,4 @@
 
 pub mod gauge;
 pub mod limits;
-pub mod old_copies;
 pub mod process;

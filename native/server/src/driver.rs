@@ -20,7 +20,7 @@ mod values;
 pub use console::Console;
 
 use crate::budget::{MemoryBudget, OVERLOADED};
-use crate::inbox::{Batch, Backlog, INBOX_CAPACITY, Inbound, Inbox, Inputs, Submitted, is_awaited};
+use crate::inbox::{Backlog, Batch, INBOX_CAPACITY, Inbound, Inbox, Inputs, Submitted, is_awaited};
 use crate::memory::Memory;
 use crate::memory::steps::Step;
 use crate::metrics::Metrics;

@@ -171,7 +171,7 @@ pub(super) fn history() -> Scene {
         feature("purge-key", |_| {
             vec![ours(Says("OK"), format!("raft-cli purge {}{MARK}00000000 --yes", folder(0)), 1)]
         }),
-        feature("purge", |at| vec![ours(Says("OK"), "raft-cli purge --yes", at.size)]),
+        feature("purge", |at| vec![ours(Says("OK"), "raft-cli purge --all --yes", at.size)]),
     ];
     let (sizes, setup) = ([2_000, 20_000], delete_again);
     Scene { name: "history", layout: Layout::Single, sizes, unit: "keys", setup, features }

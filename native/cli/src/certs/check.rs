@@ -2,7 +2,7 @@
 
 use crate::error::CliError;
 use crate::output::Output;
-use raft_kv_net::certificates::{CertificatePaths, read};
+use raft_kv_net::certificates::{CertificatePaths, read, revocations_path};
 use raft_kv_net::tls::{self, Pem, TlsError, Uses};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -12,17 +12,28 @@ Examples:
   raft-cli certs check --ca-file /etc/etcd/ca.crt /etc/etcd/*.crt clients/*.pem
 Run it before a move from etcd, with the certificates of all members and clients. Each file has one
 certificate, followed by any intermediate CAs. If NAME.key is beside NAME.crt, it is checked too.
-Exits with 1 if a node would refuse any of them. Revocation lists are not checked.";
+Exits with 1 if a node would refuse any of them. They are checked against the revocation lists in
+ca.crl beside the CA's certificate, and in --crl-file.";
 
 pub(super) fn run(
     files: &[PathBuf],
+    crl_file: Option<PathBuf>,
     paths: &CertificatePaths,
     output: &Output,
 ) -> Result<(), CliError> {
     let ca = paths.read_ca()?.ok_or_else(TlsError::no_ca)?;
+    let dir = paths.dir.as_deref().or_else(|| paths.ca.as_deref()?.parent());
+    let beside = dir.map(revocations_path).filter(|path| path.exists());
+    let crls = crl_file.iter().chain(&beside).map(|path| read(path));
+    let crls = crls.collect::<Result<Vec<_>, _>>()?;
+    let lists = Vec::from_iter(crls.iter().map(|it| it.source.as_str())).join(" and ");
+    output.info(&match lists.as_str() {
+        "" => format!("Checking against {}, without a revocation list", ca.source),
+        lists => format!("Checking against {}, and the revocations in {lists}", ca.source),
+    });
     let mut has_failed = false;
     for path in files {
-        let (name, result) = (path.display(), check(&ca, path));
+        let (name, result) = (path.display(), check(&ca, &crls, path));
         has_failed |= result.is_err();
         let (line, found) = match &result {
             Ok(uses) => (format!("OK    {name} {}", describe(uses)), describe(uses)),
@@ -34,9 +45,9 @@ pub(super) fn run(
     if has_failed { Err(CliError::Exit(1)) } else { Ok(()) }
 }
 
-fn check(ca: &Pem, path: &Path) -> Result<Uses, TlsError> {
+fn check(ca: &Pem, crls: &[Pem], path: &Path) -> Result<Uses, TlsError> {
     let key = Some(path.with_extension("key")).filter(|key| key.exists());
-    tls::check(ca, &read(path)?, key.as_deref().map(read).transpose()?)
+    tls::check(ca, crls, &read(path)?, key.as_deref().map(read).transpose()?)
 }
 
 fn describe(uses: &Uses) -> String {

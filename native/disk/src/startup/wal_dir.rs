@@ -164,6 +164,16 @@ pub fn check_unused(root: &Path, wal_dir: &Path) -> Result<(), NodeError> {
     })
 }
 
+/// The logs that the data directory `root` has had before its present one, in the same `--wal-dir`.
+pub(crate) fn earlier_logs(root: &Path) -> Vec<PathBuf> {
+    let link = member(root).join(WAL_LINK);
+    let (Ok(present), Some(owner)) = (fs::read_link(&link), owner_of(&link)) else {
+        return Vec::new();
+    };
+    let all = present.parent().into_iter().flat_map(folders);
+    all.filter(|it| !is_same(it, &link) && owner_of(it).as_ref() == Some(&owner)).collect()
+}
+
 /// Moves the log of `member` into a new folder of `wal_dir`, unless it has one already. Returns
 /// whether it has moved. The caller holds the lock of the data directory, and has [`check`]ed it.
 ///

@@ -27,16 +27,24 @@ pub enum Uses {
     Monitor,
 }
 
-/// Verifies the chain in `certificate` against the CAs in `ca`, as a node and its clients do. Also
-/// checks that `key` belongs to it.
+/// Verifies the chain in `certificate` against the CAs in `ca` and the revocation lists in `crls`,
+/// as a node and its clients do. Also checks that `key` belongs to it.
 ///
 /// # Errors
 /// A file is malformed, or the certificate would be refused.
-pub fn check(ca: &Pem, certificate: &Pem, key: Option<Pem>) -> Result<Uses, TlsError> {
+pub fn check(
+    ca: &Pem,
+    crls: &[Pem],
+    certificate: &Pem,
+    key: Option<Pem>,
+) -> Result<Uses, TlsError> {
     let (authorities, roots) = ca.authorities()?;
     let chain = Vec::from_iter(certificate.certificates()?.into_iter().map(|(der, _)| der));
     let (leaf, intermediates, now) = (&chain[0], &chain[1..], UnixTime::now());
-    let trust = Trust::new(Some(roots.clone()), &[], Policy::default())?;
+    let trust = Trust::new(Some(roots.clone()), crls, Policy::default())?;
+    let refusal =
+        |error| TlsError(format!("{} {}", certificate.source, certificate_problem(&error)));
+    trust.check_revocation(&chain).map_err(refusal)?;
     let as_client = trust.check_chain(leaf, intermediates, now);
     if as_client.is_err() && authorities.iter().any(|(der, _)| der == leaf) {
         return Ok(Uses::Authority);
@@ -51,13 +59,7 @@ pub fn check(ca: &Pem, certificate: &Pem, key: Option<Pem>) -> Result<Uses, TlsE
         Ok(()) if parsed.as_ref().is_some_and(RemoteCertificate::is_monitor) => Uses::Monitor,
         Ok(()) => Uses::Client { name: parsed.and_then(|it| it.name().map(Into::into)), is_server },
         Err(_) if is_server => Uses::Server,
-        Err(error) => {
-            return Err(TlsError(format!(
-                "{} {}",
-                certificate.source,
-                certificate_problem(&error)
-            )));
-        }
+        Err(error) => return Err(refusal(error)),
     };
     let pair = key.map(|key| KeyPairPem { certificate: certificate.clone(), key });
     pair.map(|pair| pair.certified_key()).transpose().map(|_| uses)

@@ -21,6 +21,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use raft_kv_consensus::{NotReady, RoleName};
 use raft_kv_disk::measurements::histogram::Histogram;
+use raft_kv_disk::old_copies;
 use raft_kv_disk::system::process;
 use raft_kv_net::clock::{cpu_time, wall_time};
 use raft_kv_net::tls::{Expiry, NodeTls, Validity};
@@ -39,6 +40,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
 
@@ -120,6 +122,15 @@ async fn status(api: &Api) -> Option<Box<Status>> {
         Ok(Ok(Reply::Status(status))) => Some(status),
         _ => None,
     }
+}
+
+/// The paths of the old copies of the node's data, for an administrator.
+pub(crate) async fn old_copies(api: &Api, caller: &Caller) -> Result<Vec<String>, Error> {
+    api.auth.require_root(caller).await?;
+    let data_dir = api.settings.options.data_dir.clone();
+    let listed = spawn_blocking(move || old_copies::paths(&data_dir)).await;
+    let paths = listed.ok().and_then(Result::ok).ok_or(Error::Unavailable)?;
+    Ok(paths.iter().map(|path| path.display().to_string()).collect())
 }
 
 fn diagnostics(api: &Api) -> Diagnostics {

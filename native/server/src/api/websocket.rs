@@ -546,6 +546,10 @@ impl<'a> Connection<'a> {
                 Ok(()) => Ok(Query::Load),
                 Err(error) => return self.feed(socket, Frame::Load(Err(error))).await,
             },
+            Frame::GetOldCopies => {
+                let paths = monitoring::old_copies(self.api, &self.caller).await;
+                return self.feed(socket, Frame::OldCopies(paths)).await;
+            }
             Frame::Relay { .. } if !self.in_flight.is_empty() || self.watch.is_some() => {
                 Err(invalid("a connection with requests or watches cannot be relayed; use another"))
             }

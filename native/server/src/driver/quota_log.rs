@@ -1,7 +1,7 @@
 //! Warnings about the quota, the capacity and full disks.
 
 use crate::settings::Settings;
-use raft_kv_disk::system::old_copies;
+use raft_kv_disk::old_copies;
 use raft_kv_disk::throttle::Throttle;
 use raft_kv_protocol::error::Limit;
 use raft_kv_protocol::request::{FullDisk, StoreStatus};
