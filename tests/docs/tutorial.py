@@ -18,7 +18,7 @@ from stores import Run, output, program, same, until
 PAGE = transcript.blocks("docs/tutorial.md")
 # Times, lease IDs, the number of nodes that had a write when it was acknowledged, and whatever
 # depends on the elections.
-VARYING = (r"\d{4}-[\dT:.-]+Z(, [\dms ]+ ago)?|lease [0-9a-f]{6,}\b|[23]/3"
+VARYING = (r"\d{4}-[\dT:.-]+Z(, [\dms ]+ ago)?|lease [0-9a-f]{6,}\b|[23]/3|localhost:\d+"
            r'|(Node |"node":|log: |index: |applied: |term )\d+')
 REVISIONS = r'[Rr]evision(":| )\d+|^\d+\b|\t\d+(?=\t)'
 PROMPT = "[y/N] "

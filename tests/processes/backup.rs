@@ -227,7 +227,7 @@ fn backup_needs_root_and_carries_users_and_roles() {
     });
     for command in [
         "role add reader",
-        "role grant reader read  --prefix",
+        "role grant reader read --all",
         "user grant-role ann reader",
         "auth enable",
     ] {
@@ -255,7 +255,7 @@ fn backup_needs_root_and_carries_users_and_roles() {
 }
 
 #[test]
-fn new_passwords_suit_etcd_with_the_flag_or_in_a_cluster_from_etcd() {
+fn new_passwords_suit_etcd() {
     let mut flagged = Cluster::with_size(1, 0);
     flagged.add_flags(["--bcrypt-cost", "4"]);
     flagged.start_node(1);
@@ -264,7 +264,7 @@ fn new_passwords_suit_etcd_with_the_flag_or_in_a_cluster_from_etcd() {
     let migrated = restored(1, &file);
     parse(&cli(&migrated, &["--user", "root:root-pw", "auth", "disable"]));
 
-    for (cluster, is_locked) in [(flagged, false), (migrated, false), (filled().0, true)] {
+    for cluster in [flagged, migrated, filled().0] {
         block_on(async {
             let client = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
             client.add_user("library", Some(Secret::new("pw"))).await.unwrap();
@@ -275,7 +275,7 @@ fn new_passwords_suit_etcd_with_the_flag_or_in_a_cluster_from_etcd() {
         let (from, to) = (back_up(&cluster, "backup"), cluster.dir().join("converted"));
         let export = offline(&["export", "--format", "etcd", "--from", text(&from), text(&to)]);
         let are_named = ["grpc", "library"].map(|user| export.stderr.contains(user));
-        assert_eq!((export.code, are_named), (0, [is_locked; 2]), "{export:?}");
+        assert_eq!((export.code, are_named), (0, [false; 2]), "{export:?}");
     }
 }
 

@@ -1,6 +1,8 @@
 //! `raft-kv demo`: its nodes can be killed and started again, and none outlives it.
 
-use crate::harness::{CommandOutput, Node, Port, binary, cli_command, is_committed, wait_until};
+use crate::harness::{
+    Cluster, CommandOutput, Node, Port, binary, cli_command, is_committed, wait_until,
+};
 use crate::http;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
@@ -113,4 +115,35 @@ fn page_that_is_built_later_appears_without_a_restart() {
     fs::write(built.join("index.html"), "the page").unwrap();
     fs::rename(built, page_dir).unwrap();
     assert_eq!(index(), "the page");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn settings_file_does_not_take_the_commands_that_are_typed_for_the_demo() {
+    let (real, ports) = (Cluster::start_with_size(1, 0), [(); 3].map(|()| Port::claim()));
+    fs::create_dir(real.dir().join("raft-kv")).unwrap();
+    let settings = format!("cluster = '{}'", real.list());
+    fs::write(real.dir().join("raft-kv/raft-cli.toml"), settings).unwrap();
+    let process = Node::spawn(demo_command(&ports).env("XDG_CONFIG_HOME", real.dir()));
+    let demo = Demo { process, ports };
+    let run = |program: &str, script: &str| {
+        let mut shell = Command::new(program);
+        shell.args(if program == "script" {
+            vec!["-qec", script, "/dev/null"]
+        } else {
+            vec!["-c", script]
+        });
+        shell
+            .env("CLI", binary("raft-cli"))
+            .env("XDG_CONFIG_HOME", real.dir())
+            .env("SHELL", "/bin/sh");
+        CommandOutput::run(shell.env_remove("RAFT_CLUSTER").env_remove("RAFT_CONFIG"))
+    };
+    let export = demo.after("Try:");
+    assert_eq!(run("script", &format!("{export}; $CLI --timeout 50 set typed 1")).code, 0);
+    let forgotten = run("script", "$CLI set typed 1");
+    assert!(forgotten.code == 2 && forgotten.stdout.contains("a demo is running"), "{forgotten:?}");
+    assert_eq!(run("sh", "$CLI --timeout 50 set scheduled 1").code, 0);
+    drop(demo);
+    assert_eq!(run("script", "$CLI --timeout 50 list --keys-only").stdout.trim(), "scheduled");
 }

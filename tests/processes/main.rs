@@ -24,6 +24,7 @@ mod fsync;
 mod full_disk;
 #[cfg(target_os = "linux")]
 mod full_store;
+mod help_examples;
 mod hosts;
 mod http;
 mod http2;
@@ -33,6 +34,7 @@ mod load;
 mod membership;
 mod memory;
 mod monitoring;
+mod omissions;
 mod one_port;
 mod operator;
 mod raised_limits;

@@ -80,7 +80,7 @@ fn standby_site_takes_over_with_tls_and_users_and_the_main_site_returns() {
     main.into_iter().for_each(|id| await_hold(&cluster, id, "replaced"));
     // A client passes over the held nodes.
     assert_eq!(parse(&cli_at(&cluster, &[1, 2, 4], &["get", "both"]))["value"], "new");
-    let written = cli_at(&cluster, &standby, &["recover", "writes", "1", "--yes"]);
+    let written = cli_at(&cluster, &standby, &["recover", "writes", "1", "--all", "--yes"]);
     let counts = parse(&written);
     assert_eq!([&counts["created"], &counts["changed"], &counts["deleted"]], [1, 0, 1]);
     assert!(written.stderr.contains("(both)"), "{written:?}");

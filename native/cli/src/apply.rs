@@ -2,7 +2,7 @@
 
 mod source;
 
-use super::confirmation::confirm;
+use super::confirmation::{confirm, name_cluster};
 use super::difference::ValueArgs;
 use super::document::{Document, Format};
 use super::error::CliError;
@@ -181,7 +181,7 @@ impl Run<'_> {
     /// Asks whether to write what the `preview` has shown, and does so.
     async fn finish(&self, mut plan: Plan, preview: &Preview) -> Result<(), CliError> {
         if preview.writes() > 0 && !self.args.yes {
-            confirm(self.args.source == Path::new("-"))?;
+            confirm(self.client, self.args.source == Path::new("-"))?;
             self.refresh(&mut plan).await.map_err(|error| self.stopped(error, &plan, preview))?;
         }
         self.write(&mut plan, preview)
@@ -243,7 +243,9 @@ impl Run<'_> {
             }
         }
         if dry_run || check {
+            name_cluster(&self.client.addresses(), self.output);
             let totals = json!({
+                "cluster": self.client.addresses(),
                 "planned": preview.writes(),
                 "skipped": preview.steps() - preview.writes(),
                 "transactions": preview.transactions(),
@@ -252,6 +254,9 @@ impl Run<'_> {
         } else if !(self.output.json && yes) && preview.steps() > 0 {
             lines.push(summary);
             remark(&lines.join("\n"));
+            if yes {
+                name_cluster(&self.client.addresses(), self.output);
+            }
         }
         Ok(())
     }

@@ -34,6 +34,7 @@ Examples:
   raft-cli role add reader
   raft-cli role grant reader read config/ --prefix
   raft-cli role grant reader readwrite a m   # the keys from a up to but excluding m
+  raft-cli role grant reader read --all
   raft-cli role revoke reader config/ --prefix
   raft-cli role show reader";
 
@@ -183,16 +184,20 @@ pub(super) enum AccessArg {
 #[derive(Args, Debug)]
 pub(super) struct Keys {
     /// The key, or the start of the range
-    key: OsString,
+    #[arg(required_unless_present = "all")]
+    key: Option<OsString>,
     /// The first key after the range
     #[arg(conflicts_with_all = ["prefix", "from_key"])]
     end: Option<OsString>,
-    /// All keys that start with KEY; every key if KEY is empty
+    /// All keys that start with KEY
     #[arg(long, conflicts_with = "from_key")]
     prefix: bool,
     /// KEY and all keys after it
     #[arg(long)]
     from_key: bool,
+    /// Every key in the store
+    #[arg(long, conflicts_with_all = ["key", "prefix", "from_key"])]
+    all: bool,
 }
 
 #[derive(Clone, Copy, Debug, Subcommand)]
@@ -242,6 +247,9 @@ pub(super) async fn role(
         RoleCommand::Add { role } => AuthChange::AddRole { role: role.into() },
         RoleCommand::Delete { role } => AuthChange::DeleteRole { role: role.into() },
         RoleCommand::Grant { role, access, keys } => {
+            if keys.key.iter().chain(&keys.end).any(|key| key.is_empty()) {
+                return Err(CliError::usage("a key is empty; to grant every key, use --all"));
+            }
             let access = match access {
                 AccessArg::Read => Access::Read,
                 AccessArg::Write => Access::Write,
@@ -313,10 +321,11 @@ async fn show(query: AuthQuery, client: &Client, output: &Output) -> Result<(), 
 
 impl Keys {
     fn into_range(self) -> KeyRange {
-        let start = bytes(self.key);
+        let start = bytes(self.key.unwrap_or_default());
+        let is_prefix = self.prefix || self.all || (self.from_key && start.is_empty());
         match self.end {
             Some(end) => KeyRange::Between { start, end: bytes(end) },
-            None if self.prefix || (self.from_key && start.is_empty()) => KeyRange::Prefix(start),
+            None if is_prefix => KeyRange::Prefix(start),
             None if self.from_key => KeyRange::From(start),
             None => KeyRange::Key(start),
         }
@@ -333,6 +342,12 @@ impl NewPassword {
             return Err(CliError::usage("the password is empty; give one, or use --no-password"));
         }
         let text = &*String::from_utf8_lossy(password.expose());
+        if text.contains(char::is_control) {
+            return Err(CliError::usage(
+                "the password has a control character, so nobody could type it; if it comes from \
+                 a file, save that as UTF-8",
+            ));
+        }
         if text.trim() != text || !raft_kv_admin::escape::first_hidden(text).is_empty() {
             super::output::warn("the password has an invisible character, or a blank at one end");
         }

@@ -1,6 +1,7 @@
 //! The flags that say how `raft-cli` connects to nodes, and the settings that stand in for them.
 
 use super::auth::UserArg;
+use super::demo;
 use super::error::CliError;
 use super::settings::{FILE_NAME, Settings};
 use clap::Args;
@@ -95,7 +96,15 @@ impl ConnectArgs {
         let named = self.config.clone().or(beside.filter(|path| path.exists()));
         let settings = match &named {
             Some(path) => Some(Settings::read(path)?),
-            None => Settings::find()?,
+            None => match Settings::find()? {
+                Some((path, settings)) => {
+                    if given.is_none() && settings.cluster.is_some() {
+                        demo::check_not_suspended(&path)?;
+                    }
+                    Some(settings)
+                }
+                None => None,
+            },
         };
         let Some(Settings { cluster, paths, user }) = settings else { return Ok(given) };
         let cluster =

@@ -5,7 +5,7 @@ use super::error::CliError;
 use super::output::{Output, escape, event_name, print, warn};
 use super::past::{Past, READING, SourceArgs, starts_at};
 use super::shared::MomentArgs;
-use super::values::bytes;
+use super::values::{bytes, name};
 use clap::{ArgGroup, Args};
 use raft_kv_admin::history::{Row, Rows, detail, revisions};
 use raft_kv_admin::kubernetes;
@@ -51,14 +51,14 @@ const FILTERS: &str = "Filters";
 #[derive(Args, Debug)]
 pub(super) struct KeyFilterArgs {
     /// Only keys that match this pattern, in which * stands for anything; can be repeated
-    #[arg(long = "match", value_name = "PATTERN", help_heading = FILTERS)]
-    patterns: Vec<OsString>,
+    #[arg(long = "match", value_name = "PATTERN", value_parser = name(), help_heading = FILTERS)]
+    patterns: Vec<Bytes>,
     /// No keys that match this pattern; can be repeated
-    #[arg(long, value_name = "PATTERN", help_heading = FILTERS)]
-    exclude: Vec<OsString>,
+    #[arg(long, value_name = "PATTERN", value_parser = name(), help_heading = FILTERS)]
+    exclude: Vec<Bytes>,
     /// Only this Kubernetes namespace and its objects, of all kinds
-    #[arg(long, value_name = "NAME", help_heading = FILTERS)]
-    namespace: Option<OsString>,
+    #[arg(long, value_name = "NAME", value_parser = name(), help_heading = FILTERS)]
+    namespace: Option<Bytes>,
 }
 
 /// The flags that select changes.
@@ -79,10 +79,14 @@ pub(super) struct FilterArgs {
 #[command(group = ArgGroup::new("since").args(["revision", "time"]).required(true))]
 pub(super) struct StateArgs {
     /// The key
-    key: OsString,
+    #[arg(required_unless_present = "all")]
+    key: Option<OsString>,
     /// Include all keys that start with KEY
     #[arg(long)]
     prefix: bool,
+    /// Include every key in the store
+    #[arg(long, conflicts_with_all = ["key", "prefix"])]
+    all: bool,
     #[command(flatten)]
     moment: MomentArgs,
     #[command(flatten)]
@@ -124,9 +128,8 @@ pub(super) struct DiffArgs {
 
 impl KeyFilterArgs {
     fn filter(&self) -> Filter {
-        let [patterns, excluded] =
-            [&self.patterns, &self.exclude].map(|it| it.iter().cloned().map(bytes).collect());
-        let namespace = self.namespace.clone().map(bytes).map(kubernetes::namespace);
+        let (patterns, excluded) = (self.patterns.clone(), self.exclude.clone());
+        let namespace = self.namespace.clone().map(kubernetes::namespace);
         Filter { patterns, excluded, namespace, ..Filter::default() }
     }
 }
@@ -140,14 +143,20 @@ impl FilterArgs {
 impl StateArgs {
     /// What leads back to the state.
     pub(super) async fn select(&self, past: &mut Past<'_>) -> Result<Selection, CliError> {
-        let keys = range(self.key.clone(), self.prefix);
+        let keys = range(self.key.clone().unwrap_or_default(), self.prefix || self.all);
         let goal = past.back_to(&keys, self.moment.moment().expect("clap requires one")).await?;
         Ok(Selection { filter: self.filter.filter(), ..Selection::new(goal, keys) })
     }
 
+    /// Whether every key is selected without `--all`, as by a variable that is not set.
+    pub(super) fn selects_all_by_omission(&self) -> bool {
+        let is_narrowed = !self.filter.patterns.is_empty() || self.filter.namespace.is_some();
+        self.prefix && self.key.as_ref().is_some_and(|key| key.is_empty()) && !is_narrowed
+    }
+
     /// For a result without keys: fails if the operator has probably forgotten `--prefix`.
     pub(super) fn check_empty(&self) -> Result<(), CliError> {
-        let key = escape(&bytes(self.key.clone()));
+        let key = escape(&bytes(self.key.clone().unwrap_or_default()));
         if self.prefix || !key.ends_with('/') {
             return Ok(());
         }

@@ -1,5 +1,6 @@
 //! `raft-cli set`, `get`, `list`, `delete` and `compact`.
 
+use super::confirmation::name_cluster;
 use super::error::CliError;
 use super::output::{Output, count_keys, escape, warn};
 use raft_kv_backup::Progress;
@@ -125,7 +126,10 @@ pub(super) async fn delete(
     }
     if dry_run {
         let found = client.range(Range { count_only: true, ..Range::new(keys) }).await?;
-        let value = json!({ "revision": found.revision, "would_delete": found.count });
+        let cluster = client.addresses();
+        name_cluster(&cluster, output);
+        let value =
+            json!({ "cluster": cluster, "revision": found.revision, "would_delete": found.count });
         return Ok(output.line(&value, &format!("Would delete {}", count_keys(found.count)))?);
     }
     if let KeyRange::Key(key) = keys {

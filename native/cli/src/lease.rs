@@ -4,6 +4,7 @@ use super::child::Signals;
 use super::error::CliError;
 use super::output::{Output, escape, print};
 use super::values::{lease_id, ttl};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use raft_kv_client::{Client, ClientError};
 use raft_kv_protocol::api::{ListedLease, Name, OwnerFilter};
@@ -72,7 +73,7 @@ pub(super) enum Command {
 #[derive(Args, Debug)]
 pub(super) struct OwnerArgs {
     /// The leases that this user has granted, even if the user is deleted
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     owner: Option<String>,
     /// The leases that were granted without a log-in, or by etcd
     #[arg(long, conflicts_with = "owner")]

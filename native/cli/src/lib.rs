@@ -24,6 +24,7 @@ mod certs;
 mod child;
 mod confirmation;
 mod connect;
+mod demo;
 mod difference;
 mod doctor;
 mod document;
@@ -70,6 +71,7 @@ mod watch;
 
 use args::{Cli, Command, ConditionArgs, Parsed};
 use clap::CommandFactory as _;
+pub use demo::suspend_settings;
 use error::CliError;
 use output::Output;
 use raft_kv_client::{Bytes, Client, ConnectOptions, Scan};

@@ -39,7 +39,7 @@ pub(super) const ELECT_EXAMPLES: &str = "\
 Examples:
   raft-cli elect scheduler host-1    # wait to be elected, then lead until Ctrl-C
   raft-cli elect scheduler host-1 -- ./scheduler
-  raft-cli elect scheduler --observe  print the value of each new leader
+  raft-cli elect scheduler --observe # print the value of each new leader
 An election is a lock whose holder publishes a value; see raft-cli lock --help. It is compatible
 with `etcdctl elect`.";
 

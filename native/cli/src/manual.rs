@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  raft-cli manual                   list the pages
-  raft-cli manual recovery | less   read one
-  raft-cli manual lost-quorum       read the section that an error or a link names";
+  raft-cli manual                   # list the pages
+  raft-cli manual recovery | less   # read one
+  raft-cli manual lost-quorum       # read the section that an error or a link names";
 
 const SUGGESTIONS_MAX: usize = 8;
 

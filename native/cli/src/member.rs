@@ -4,6 +4,7 @@ mod address;
 mod history;
 mod set;
 
+use super::confirmation::name_cluster;
 use super::error::CliError;
 use super::output::{Output, print};
 use super::survey::Survey;
@@ -175,7 +176,9 @@ pub(super) async fn run(
         ),
     };
     if options.dry_run {
-        return print_change(&change, &request(client, &change, true).await?, output);
+        let changed = request(client, &change, true).await?;
+        name_cluster(addresses, output);
+        return print_change(&change, &changed, output);
     }
     if let Change::Replace { node, by } = &change
         && history::is_only_copy(client, *node).await

@@ -4,6 +4,7 @@
 mod inquiry;
 mod writes;
 
+use super::confirmation::{name_cluster, not_confirmed, the_cluster};
 use super::error::CliError;
 use super::output::{Output, print, print_table, remark, warn};
 use super::question::ask;
@@ -115,6 +116,7 @@ pub(super) async fn run(
     }
     let lines = Vec::from_iter(plans.iter().map(|plan| format!("{}\n{}", plan.effect, plan.loss)));
     if dry_run {
+        name_cluster(addresses, output);
         let text = format!("Dry run\n{}", lines.join("\n"));
         let result = json!({ "dry_run": true, "ways": plans, "nodes": situation.nodes() });
         output.line(&result, &text)?;
@@ -125,9 +127,10 @@ pub(super) async fn run(
     } else if !(output.json && yes) {
         remark(&lines.join("\n"));
     }
-    if !yes && !ask("Go on?") {
-        let message = "not confirmed, so nothing was changed; answer y, or add --yes".to_owned();
-        return Err(CliError::Other { code: "interrupted", message, exit_code: EXIT_OTHER });
+    if yes {
+        name_cluster(addresses, output);
+    } else if !ask(&format!("Go on with {}?", the_cluster(addresses))) {
+        return Err(not_confirmed("changed"));
     }
     for plan in &plans {
         give_orders(plan, &inquiry).await?;

@@ -4,6 +4,7 @@
 //! ID of the new cluster follows from the source, the members and the options. A repeated command
 //! therefore recognizes the nodes that an interrupted one has restored.
 
+use super::confirmation::{name_cluster, the_cluster};
 use super::error::CliError;
 use super::init::{NODE_TIMEOUT, POLL_INTERVAL, contact};
 use super::output::Output;
@@ -171,8 +172,8 @@ pub(super) async fn run(
     let loaded = args.archive.load(&args.source, args.moment.moment(), false, &progress).await?;
     progress.erase();
     output.info(&describe_source(&loaded.backup));
-    let checked =
-        check_source(&loaded, args.losses, args.revisions, args.discard_newer || args.dry_run);
+    let (target, discards_newer) = (the_cluster(addresses), args.discard_newer || args.dry_run);
+    let checked = check_source(&loaded, &target, args.losses, args.revisions, discards_newer);
     let (bump, revision) = checked.map_err(|refusal| match refusal {
         Refusal::Lossy(message) => CliError::lossy(message),
         Refusal::Stale(message) => CliError::newer_data(message),
@@ -217,6 +218,7 @@ pub(super) async fn run(
         let now = revision.map(|revision| format!("; the revision is now {revision}"));
         format!("OK (restored {content}{})", now.unwrap_or_default())
     } else if args.dry_run && is_accepted {
+        name_cluster(addresses, output);
         format!("Dry run (would restore {content})")
     } else {
         "OK (the cluster was restored from this state earlier; nothing was changed)".to_owned()

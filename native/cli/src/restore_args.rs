@@ -157,24 +157,27 @@ pub enum Refusal {
 /// The first check that fails.
 pub fn check_source(
     Loaded { backup, floor, .. }: &Loaded,
+    target: &str,
     losses: LossArgs,
     revisions: RevisionArgs,
     discards_newer: bool,
 ) -> Result<(Bump, Option<Revision>), Refusal> {
     losses.check(&backup.losses).map_err(Refusal::Lossy)?;
-    check_staleness(backup, discards_newer).map_err(Refusal::Stale)?;
+    check_staleness(backup, target, discards_newer).map_err(Refusal::Stale)?;
     let bump = revisions.bump(*floor);
     Ok((bump, RevisionArgs::first_revision(backup, bump).map_err(Refusal::Revision)?))
 }
 
-/// Asks at a terminal whether to go on, if `backup` was taken without a quorum.
+/// Asks at a terminal whether to restore into `target`, if `backup` was taken without a quorum.
 ///
 /// # Errors
 /// The message if the operator has not agreed, and no flag `discards_newer` writes.
-fn check_staleness(backup: &Backup, discards_newer: bool) -> Result<(), String> {
-    let question = "This snapshot was taken without a quorum, and may lack acknowledged writes. \
-                    Restore it?";
-    if !backup.may_be_stale || discards_newer || (io::stdin().is_terminal() && ask(question)) {
+fn check_staleness(backup: &Backup, target: &str, discards_newer: bool) -> Result<(), String> {
+    let question = format!(
+        "This snapshot was taken without a quorum, and may lack acknowledged writes. Restore it \
+         into {target}?"
+    );
+    if !backup.may_be_stale || discards_newer || (io::stdin().is_terminal() && ask(&question)) {
         return Ok(());
     }
     Err(format!(

@@ -43,17 +43,18 @@ impl Settings {
     }
 
     /// Reads the user's file, or else the machine's, or else that of the node on this machine.
-    pub(super) fn find() -> Result<Option<Self>, CliError> {
+    /// Also returns its path.
+    pub(super) fn find() -> Result<Option<(PathBuf, Self)>, CliError> {
         let variable = |name| env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
         let home = variable("XDG_CONFIG_HOME").or_else(|| Some(env::home_dir()?.join(".config")));
         let own = home.map(|dir| dir.join("raft-kv")).into_iter().chain([SYSTEM_DIR.into()]);
         if let Some(path) = own.map(|dir| dir.join(FILE_NAME)).find(|path| path.exists()) {
-            return Self::read(&path).map(Some);
+            return Self::read(&path).map(|settings| Some((path, settings)));
         }
         // The package installs a sample, whose certificates do not exist.
         let node = variable("RAFT_KV_CONFIG").unwrap_or(Path::new(SYSTEM_DIR).join("raft-kv.toml"));
         let is_usable = |it: &Self| it.paths.own.iter().all(|(_, key)| File::open(key).is_ok());
-        Ok(Self::read(&node).ok().filter(is_usable))
+        Ok(Self::read(&node).ok().filter(is_usable).map(|settings| (node, settings)))
     }
 
     /// A relative path starts at `dir`.

@@ -3,7 +3,7 @@
 mod execution;
 mod file;
 
-use super::confirmation::confirm;
+use super::confirmation::{confirm, name_cluster};
 use super::error::CliError;
 use super::history::{FilterArgs, StateArgs, advise_narrowing, key_as_json, last_change};
 use super::output::{Output, count_keys, escape, remark, warn};
@@ -19,7 +19,7 @@ use raft_kv_admin::kubernetes::Review;
 use raft_kv_admin::outcome::Outcome;
 use raft_kv_admin::plan::{Action, Goal, Header, Journal, Selection, Skip, Step};
 use raft_kv_backup::Progress;
-use raft_kv_client::{Client, ClientError, Error, KeyRange, Request};
+use raft_kv_client::{Bytes, Client, ClientError, Error, KeyRange, Request};
 use raft_kv_protocol::api::{Moment, Range, Read};
 use raft_kv_protocol::client::Pages;
 use raft_kv_protocol::config::Limits;
@@ -28,7 +28,6 @@ use raft_kv_protocol::request::Status;
 use raft_kv_protocol::text::shell;
 use raft_kv_protocol::time::UnixTime;
 use serde_json::json;
-use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
 
@@ -62,8 +61,8 @@ pub(super) struct UndoArgs {
     #[arg(required_unless_present = "resume")]
     span: Vec<Spans>,
     /// Only keys that start with exactly this text
-    #[arg(long, value_name = "PREFIX", help_heading = "Filters")]
-    under: Option<OsString>,
+    #[arg(long, value_name = "PREFIX", value_parser = values::name(), help_heading = "Filters")]
+    under: Option<Bytes>,
     /// Put keys back even if they have later changes. With --resume, create the missing keys even
     /// if the history since the preview is gone
     #[arg(long)]
@@ -148,7 +147,7 @@ pub(super) async fn undo(args: UndoArgs, client: &Client, output: &Output) -> Re
     let command = format!("{:?}", (&span, &under, overwrite, &filter, &source));
     let mut filter = filter.filter();
     // Patterns may narrow the prefix further. If they lie elsewhere, they match nothing in it.
-    let under = values::bytes(under.unwrap_or_default());
+    let under = under.unwrap_or_default();
     let prefix = Some(filter.prefix()).filter(|it| it.starts_with(&under)).unwrap_or(under);
     let select = async |past: &mut Past<'_>| {
         let keys = KeyRange::Prefix(prefix);
@@ -179,6 +178,10 @@ pub(super) async fn revert(
     client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
+    if plan.yes && state.selects_all_by_omission() {
+        let message = "an empty prefix matches every key; to revert them, use revert --all";
+        return Err(CliError::usage(message));
+    }
     let mut run = Run::new(plan, client, output).await?;
     let select = async |past: &mut Past<'_>| state.select(past).await;
     let plan = run.plan(&format!("{state:?}"), state.source.clone(), select).await?;
@@ -311,7 +314,7 @@ impl<'a> Run<'a> {
         }
         if plan.preview.writes() > 0 {
             if !self.args.yes {
-                confirm(false)?;
+                confirm(self.client, false)?;
             } else if plan.header.needs_safe_procedure && !self.args.controllers_stopped {
                 return Err(unsafe_without_procedure());
             }
@@ -350,7 +353,9 @@ impl<'a> Run<'a> {
         let understood = Vec::from_iter(times.chain(origin));
         if self.args.dry_run {
             understood.iter().for_each(|line| self.output.info(line));
+            name_cluster(&self.client.addresses(), self.output);
             let totals = json!({
+                "cluster": self.client.addresses(),
                 "planned": preview.writes(),
                 "skipped": preview.steps() - preview.writes(),
                 "transactions": preview.transactions(),
@@ -359,6 +364,9 @@ impl<'a> Run<'a> {
         } else if !self.output.json || !self.args.yes {
             lines.extend(understood.into_iter().chain([summary]));
             remark(&lines.join("\n"));
+            if self.args.yes {
+                name_cluster(&self.client.addresses(), self.output);
+            }
         }
         for warning in plan.header.warnings.iter().chain(&preview.space_warning(&self.status)) {
             warn(warning);

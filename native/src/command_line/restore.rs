@@ -100,7 +100,9 @@ impl Restore {
             let description = escape::text(describe_source(&loaded.backup).as_bytes());
             let _ = writeln!(io::stderr(), "{description}");
         }
-        let checked = check_source(&loaded, self.losses, self.revisions, self.discard_newer);
+        let place = data_dir.display().to_string();
+        let checked =
+            check_source(&loaded, &place, self.losses, self.revisions, self.discard_newer);
         let (bump, revision) = checked.map_err(|refused| match refused {
             Refusal::Lossy(message) | Refusal::Stale(message) => refusal(message),
             Refusal::Revision(message) => ExitError::usage(message),

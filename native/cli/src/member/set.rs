@@ -2,6 +2,7 @@
 //! interrupted at any point, so an orchestrator can run it after every change of its settings.
 
 use super::{address, execute, identify_new_node, request};
+use crate::confirmation::name_cluster;
 use crate::error::CliError;
 use crate::output::Output;
 use raft_kv_client::{Client, ClientError, ConnectOptions};
@@ -160,6 +161,7 @@ async fn advance(
             return Ok(Progress::Done);
         }
         Some(_) if dry_run => {
+            name_cluster(&client.addresses(), output);
             steps.iter().try_for_each(|it| output.line(&json!(it), &format!("Dry run ({it})")))?;
             return Ok(Progress::Done);
         }

@@ -30,6 +30,9 @@ pub(super) struct WritesArgs {
     /// Only the keys that start with this
     #[arg(value_parser = folder())]
     prefix: Option<Bytes>,
+    /// All keys; --yes needs this or a PREFIX
+    #[arg(long, conflicts_with = "prefix")]
+    all: bool,
     /// Also write the keys that the working cluster has changed since
     #[arg(long)]
     overwrite: bool,
@@ -38,12 +41,16 @@ pub(super) struct WritesArgs {
 }
 
 pub(super) async fn run(
-    WritesArgs { node, prefix, overwrite, values }: WritesArgs,
+    WritesArgs { node, prefix, all, overwrite, values }: WritesArgs,
     (dry_run, yes): (bool, bool),
     inquiry: &Inquiry,
     answers: &Answers,
     output: &Output,
 ) -> Result<(), CliError> {
+    let prefix = prefix.unwrap_or_default();
+    if yes && prefix.is_empty() && !all {
+        return Err(CliError::usage("no prefix is given; to write back all keys, add --all"));
+    }
     let situation = &answers.situation;
     let nodes = situation.node(&node).and_then(|held| Ok((held, situation.source_for(held)?)));
     let (held, working) = nodes.map_err(|reason| answers.refusal(&reason))?;
@@ -57,7 +64,6 @@ pub(super) async fn run(
     let (other, _other_file) = receive(other, &scratch.path().join("working"), &progress).await?;
     progress.erase();
 
-    let prefix = prefix.unwrap_or_default();
     let fork = own.fork_from(&other);
     let writes = own.writes_since(fork, &other, &prefix).map_err(|error| {
         CliError::io(format!("cannot read a backup in the temporary directory: {error}"))

@@ -36,6 +36,7 @@ pub(crate) async fn run(DemoArgs { dir, ports, page_dir }: DemoArgs) -> Result<(
         )));
     }
     let demo = Demo::new(dir, &ports, page_dir)?;
+    let _settings = raft_kv_cli::suspend_settings();
     let (sender, mut output) = mpsc::channel(64);
     let nodes = (1..=ports.len()).map(|id| Node::start(&demo, id, sender.clone()));
     // The nodes are dropped, and so killed, before the demo removes its directory.
@@ -149,14 +150,12 @@ impl Demo {
 
     fn print_instructions(&self, nodes: &[Node]) {
         let beside = Some(self.program.with_file_name("raft-cli")).filter(|cli| cli.exists());
-        let mut cli = Command::new(beside.unwrap_or_else(|| "raft-cli".into()));
-        if self.addresses != ["localhost:8001", "localhost:8002", "localhost:8003"] {
-            cli.args(["--cluster", &self.addresses.join(",")]);
-        }
-        let cli = shell_line(&cli);
+        let cli = shell_line(&Command::new(beside.unwrap_or_else(|| "raft-cli".into())));
         say!();
         say!("The page:   {}  shows this cluster live; every node serves it", self.page());
-        say!("Try:        {cli} set name \"Alice\"");
+        // A settings file or an earlier value of the variable may name another cluster.
+        say!("Try:        export RAFT_CLUSTER={}", self.addresses.join(","));
+        say!("            {cli} set name \"Alice\"");
         say!("            {cli} get name");
         say!("            {cli} status");
         for (id, node) in (1..).zip(nodes) {
