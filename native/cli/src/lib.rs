@@ -44,6 +44,7 @@ mod lock;
 mod manual;
 mod member;
 mod mirror;
+mod names;
 mod outage;
 mod output;
 mod output_file;

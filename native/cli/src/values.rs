@@ -8,13 +8,14 @@ use raft_kv_protocol::api::TTL_MAX;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::REQUEST_BYTES_CEILING;
 use raft_kv_protocol::id::{LeaseId, NodeId, Revision};
-use raft_kv_protocol::text::shell;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 use std::time::Duration;
+
+pub(super) use super::names::folder;
 
 /// Parses a duration from 1 ms to 1 day. A bare number is in seconds.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
@@ -67,18 +68,6 @@ pub(super) fn bytes(argument: OsString) -> Bytes {
 pub(super) fn name() -> impl TypedValueParser<Value = Bytes> {
     let parse = |name| Some(bytes(name)).filter(|name| !name.is_empty()).ok_or("expected a name");
     OsStringValueParser::new().try_map(parse)
-}
-
-/// Parses a prefix to which names are appended. `app` would also match `apple`.
-pub(super) fn folder() -> impl TypedValueParser<Value = Bytes> {
-    OsStringValueParser::new().try_map(|prefix| {
-        let prefix = bytes(prefix);
-        if prefix.last().is_none_or(u8::is_ascii_punctuation) {
-            return Ok(prefix);
-        }
-        let folder = shell::word([&prefix[..], b"/"].concat());
-        Err(format!("it does not end with a separator; write {folder}"))
-    })
 }
 
 /// Reads a value from standard input, exactly as it is.

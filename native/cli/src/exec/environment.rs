@@ -2,6 +2,7 @@
 
 use crate::error::CliError;
 use crate::mirror::Keys;
+use crate::names::{is_folder_key, selects_code};
 use crate::output::escape;
 use raft_kv_client::Error;
 use std::collections::BTreeMap;
@@ -17,15 +18,11 @@ const VARIABLE_BYTES_MAX: usize = (128 << 10) - 1;
 /// know before it stops the command that the next one can start.
 const TOTAL_BYTES_MAX: usize = 896 << 10;
 
-/// These decide which code runs. So do those that start with `DYLD_`.
-const RESERVED: [&str; 5] = ["PATH", "LD_PRELOAD", "LD_AUDIT", "LD_LIBRARY_PATH", "BASH_ENV"];
-
 pub(super) fn variables(keys: &Keys, prefix: &[u8]) -> Result<Variables, CliError> {
     let key = |name: &[u8]| escape(&[prefix, name].concat());
     let (mut found, mut total) = (BTreeMap::new(), 0);
     for (name, value) in keys.iter() {
-        // Consul has an empty key for each folder.
-        if value.is_empty() && name.last().is_none_or(|last| *last == b'/') {
+        if is_folder_key(name, value) {
             continue;
         }
         let letter = |byte: &u8| match char::from(*byte) {
@@ -37,7 +34,7 @@ pub(super) fn variables(keys: &Keys, prefix: &[u8]) -> Result<Variables, CliErro
         total += bytes + 1 + size_of::<usize>();
         let problem = if name.is_empty() || !name.is_ascii() {
             "has no name in ASCII; rename it".to_owned()
-        } else if RESERVED.contains(&&*variable) || variable.starts_with("DYLD_") {
+        } else if selects_code(&variable) {
             format!("would set {variable}, which decides what code runs; rename it")
         } else if value.contains(&0) {
             "has a NUL byte, which no variable can have; write it to a file with render".to_owned()
