@@ -30,8 +30,10 @@ pub(crate) fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
 fn command_and_its_children_end_when_the_holder_is_killed_or_frozen() {
     let cluster = Cluster::start_with_size(1, 0);
     for signal in [Signal::KILL, Signal::STOP] {
-        // One child ignores SIGTERM, and one leaves the process group. All keep the output open.
-        let script = "(trap '' TERM; exec sleep 600) & setsid sleep 600 & echo started; wait";
+        // One child ignores SIGTERM, and one is a daemon without its parent, its process group or
+        // its environment. All keep the output open.
+        let script = "(trap '' TERM; exec sleep 600) & \
+                      (setsid env -i /bin/sh -c 'echo started; exec sleep 600' &); wait";
         let holder = spawn(&cluster.list(), &["lock", "job", "--ttl=2", "--", "sh", "-c", script]);
         holder.lines.wait_for("the command", |line| line == "started");
         let output = std::fs::read_link(format!("/proc/{}/fd/1", holder.pid().as_raw_pid()));

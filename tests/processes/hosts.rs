@@ -1,11 +1,13 @@
 //! `raft-cli render`, `exec`, `register`, `lock --wait` and `lease keep-alive`.
 
+use crate::auth::{self, PASSWORD};
 use crate::configuration::{command, run, save};
 use crate::coordination::{ok, txn};
 use crate::harness::{Cluster, CommandOutput, Node, binary, wait_until};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 fn spawn(cluster: &Cluster, line: &str, rest: &[&str]) -> Node {
@@ -58,6 +60,132 @@ fn render_repeats_the_reload_that_an_earlier_run_has_left_undone() {
     assert_eq!(render(&["false"]), (1, "Wrote a b\n".into()));
     assert_eq!(render(&["echo", "reloaded"]), (0, "reloaded\n".into()));
     assert_eq!(render(&["echo", "reloaded"]), (0, String::new()));
+}
+
+#[test]
+fn render_tells_a_deleted_key_from_a_cluster_that_has_lost_it() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    save(&cluster, "t.j2", "deny {{ keys.values() | join(' ') }}");
+    ok(&cluster, &["set", "deny/a", "a"]);
+    assert_eq!(run(&cluster, "render deny t.j2:out --once").code, 2);
+    let render = spawn(&cluster, "render deny/ t.j2:out", &[]);
+    wait_until("the file has the key", || read(&cluster, "out") == "deny a");
+    ok(&cluster, &["delete", "deny/a"]);
+    wait_until("the file has no key", || read(&cluster, "out") == "deny ");
+    save(&cluster, "later", "deny a");
+    assert_eq!(run(&cluster, "render deny/ t.j2:later --once").code, 0);
+    assert_eq!(read(&cluster, "later"), "deny ");
+    ok(&cluster, &["set", "deny/b", "b"]);
+    wait_until("the file has the key", || read(&cluster, "out") == "deny b");
+
+    cluster.wipe(1).unwrap();
+    cluster.start_node(1);
+    render.diagnostics.wait_for("the warning", |line| line.contains("may have lost them"));
+    save(&cluster, "later", "deny b");
+    assert_eq!(run(&cluster, "render deny/ t.j2:later --once").code, 3);
+    assert_eq!(read(&cluster, "out") + &read(&cluster, "later"), "deny bdeny b");
+    assert_eq!(run(&cluster, "render deny/ t.j2:new --once").code, 0);
+    ok(&cluster, &["set", "deny/", ""]);
+    wait_until("the folder counts as empty", || read(&cluster, "out") == "deny ");
+}
+
+#[test]
+fn render_reads_its_templates_again_and_outlasts_a_bad_one() {
+    let cluster = Cluster::start_with_size(1, 0);
+    ok(&cluster, &["set", "app/port", "80"]);
+    save(&cluster, "t.j2", "old {{ keys.port }}");
+    let mut render = spawn(&cluster, "render app/ t.j2:out", &[]);
+    wait_until("the first file", || read(&cluster, "out") == "old 80");
+    let edit = |template: &str, expected: &str| {
+        save(&cluster, "t.j2", template);
+        render.signal(Signal::HUP);
+        render.diagnostics.wait_for(expected, |line| line.contains(expected));
+    };
+    edit("{{ keys.port", "the old templates stay in use");
+    ok(&cluster, &["set", "app/port", "81"]);
+    wait_until("the old template is used", || read(&cluster, "out") == "old 81");
+    edit("{% set n = namespace() %}{% set n.own = n %}{{ n }}", "nests too deeply");
+    save(&cluster, "t.j2", "new {{ keys.port }}");
+    render.signal(Signal::HUP);
+    wait_until("the new template is used", || read(&cluster, "out") == "new 81");
+
+    let endless = "{% for _ in range(99999) %}".repeat(3) + &"{% endfor %}".repeat(3);
+    save(&cluster, "t.j2", &endless);
+    render.signal(Signal::HUP);
+    wait_until("it has read all three", || {
+        render.diagnostics.all().iter().filter(|line| line.starts_with("Read")).count() == 3
+    });
+    render.signal(Signal::TERM);
+    assert_eq!((render.wait(), &*read(&cluster, "out")), (0, "new 81"));
+    assert!(!render.diagnostics.all().concat().contains("has not finished"));
+}
+
+#[test]
+fn exec_and_render_follow_again_after_a_denial() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    auth::enable(&mut cluster);
+    ok(&cluster, &["set", "ann/token", "old"]);
+    let as_ann = |line: &str, rest: &[&str]| {
+        Node::spawn(command(&cluster, line).env("RAFT_USER", format!("ann:{PASSWORD}")).args(rest))
+    };
+    assert_eq!(as_ann("render other --value out", &[]).wait(), 7);
+    let exec = as_ann("exec ann/ --restart -- sh -c", &["echo $TOKEN; exec sleep 600"]);
+    let render = as_ann("render ann/token --value out", &[]);
+    exec.lines.wait_for("the start", |line| line == "old");
+    wait_until("the first file", || read(&cluster, "out") == "old");
+    ok(&cluster, &["user", "revoke-role", "ann", "own"]);
+    ok(&cluster, &["set", "ann/token", "new"]);
+    for process in [&exec, &render] {
+        process.diagnostics.wait_for("the denial", |line| line.contains("permission denied"));
+    }
+    ok(&cluster, &["user", "grant-role", "ann", "own"]);
+    exec.lines.wait_for("the restart", |line| line == "new");
+    wait_until("the next file", || read(&cluster, "out") == "new");
+}
+
+/// Waits for the line `NAME PID`.
+fn announced(process: &Node, name: &str) -> Pid {
+    let line = process.lines.wait_for(name, |line| line.starts_with(name));
+    Pid::from_raw(line[name.len()..].trim().parse().unwrap()).unwrap()
+}
+
+/// Whether the process runs, or is a zombie.
+fn exists(pid: Pid) -> bool {
+    Path::new(&format!("/proc/{}", pid.as_raw_pid())).exists()
+}
+
+#[test]
+fn exec_reloads_the_main_process_and_restarts_all_after_its_own_file_has_gone() {
+    let cluster = Cluster::start_with_size(1, 0);
+    ok(&cluster, &["set", "app/run", "a"]);
+    // A file that this process wrote could still be open in a child of another test.
+    let program = cluster.dir().join("raft-cli");
+    assert!(Command::new("cp").arg(binary("raft-cli")).arg(&program).status().unwrap().success());
+    let script = r#"
+        trap 'echo reloaded' USR1
+        trap 'echo stopped $RUN; exit' USR2
+        (setsid env -i /bin/sh -c "echo daemon-$RUN \$\$; exec sleep 600" &)
+        sh -c 'echo worker-$RUN $$; exec sleep 600' &
+        echo guard-$RUN $PPID
+        while wait $!; [ $? -gt 128 ] && kill -0 $!; do :; done
+        echo "the worker of $RUN has ended""#;
+    let mut exec = Command::new(&program);
+    exec.envs(cluster.environment()).args(["--timeout", "50", "exec", "app/", "--restart"]);
+    let mut exec = Node::spawn(exec.args(["--stop-signal", "USR2", "--", "sh", "-c", script]));
+    let first = ["daemon-a", "worker-a", "guard-a"].map(|name| announced(&exec, name));
+    exec.signal(Signal::USR1);
+    exec.lines.wait_for("the reload", |line| line == "reloaded");
+    assert!(first.into_iter().all(exists));
+
+    fs::remove_file(program).unwrap();
+    ok(&cluster, &["set", "app/run", "b"]);
+    let second = ["daemon-b", "worker-b", "guard-b"].map(|name| announced(&exec, name));
+    assert!(!first.into_iter().any(exists));
+    assert!(exec.lines.all().contains(&"stopped a".to_owned()), "{:?}", exec.lines.all());
+
+    kill_process(second[2], Signal::KILL).unwrap();
+    assert_eq!(exec.wait(), 1);
+    assert!(!second.into_iter().any(exists));
 }
 
 #[test]

@@ -2,14 +2,15 @@
 
 mod environment;
 
-use super::child::{self, Child, Event, Signals, asks_to_stop, cannot_run};
+use super::child::{self, Child, Event, Kind, Reaper, Signals, asks_to_stop, cannot_run};
 use super::error::CliError;
 use super::mirror::{self, Mirror};
+use super::names::folder;
 use super::output::{Output, warn};
-use super::values::folder;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use environment::{Variables, variables};
 use raft_kv_client::{Bytes, Client};
+use rustix::process::Signal;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 
@@ -20,8 +21,9 @@ Examples:
 The key env/web/db/host becomes DB_HOST: letters become capitals, and other signs underscores. A key
 overrides an inherited variable, but may not set PATH or make the system load a library.
 Nothing is started if the keys cannot be read, if there are none, or if two have the same name.
-Signals and the exit code are COMMAND's. With --restart, a change stops COMMAND with SIGTERM, and
-with SIGKILL 10 seconds later, and starts it again. An outage or an invalid change stops nothing.";
+Signals and the exit code are COMMAND's. With --restart, a change stops COMMAND and its descendants,
+kills those that are left after 10 seconds, and starts it again. An outage, a denial or an invalid
+change stops nothing.";
 
 #[derive(Args, Debug)]
 pub(super) struct ExecArgs {
@@ -31,13 +33,43 @@ pub(super) struct ExecArgs {
     /// Restart the command whenever a variable changes
     #[arg(long)]
     restart: bool,
+    /// The signal that stops the command for a restart. nginx finishes its requests after QUIT
+    #[arg(long, value_name = "SIGNAL", default_value = "TERM")]
+    #[arg(ignore_case = true, requires = "restart")]
+    stop_signal: StopSignal,
     /// The command to run
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+#[value(rename_all = "UPPER")]
+enum StopSignal {
+    Term,
+    Int,
+    Quit,
+    Hup,
+    Usr1,
+    Usr2,
+    Winch,
+}
+
+impl From<StopSignal> for Signal {
+    fn from(signal: StopSignal) -> Self {
+        match signal {
+            StopSignal::Term => Self::TERM,
+            StopSignal::Int => Self::INT,
+            StopSignal::Quit => Self::QUIT,
+            StopSignal::Hup => Self::HUP,
+            StopSignal::Usr1 => Self::USR1,
+            StopSignal::Usr2 => Self::USR2,
+            StopSignal::Winch => Self::WINCH,
+        }
+    }
+}
+
 pub(super) async fn run(args: ExecArgs, client: &Client, output: &Output) -> Result<(), CliError> {
-    let ExecArgs { prefix, restart, command } = args;
+    let ExecArgs { prefix, restart, stop_signal, command } = args;
     let command = |variables: &Variables| {
         let mut command = child::command(&command).expect("the command is required");
         command.envs(variables);
@@ -49,39 +81,47 @@ pub(super) async fn run(args: ExecArgs, client: &Client, output: &Output) -> Res
         let error = command.exec();
         return Err(cannot_run(command.get_program(), &error));
     }
-    let (mut signals, mut mirror) = (Signals::install()?, Mirror::start(client, &prefix, *output));
-    let (mut child, mut is_following) = (Child::spawn(command(&current), None)?, true);
-    loop {
+    let mut signals = Signals::install()?;
+    let reaper = Reaper::start()?;
+    let spawn = async |variables: &Variables| {
+        Child::spawn(&command(variables), Kind::Service(stop_signal.into()), &reaper).await
+    };
+    let mut mirror = Mirror::start(client, &prefix, *output);
+    let mut child = spawn(&current).await?;
+    // After a signal to stop, the command is not started again.
+    let mut stopped_by = None;
+    let end = loop {
         tokio::select! {
             biased;
             signal = signals.next() => {
-                is_following &= !asks_to_stop(signal);
+                if asks_to_stop(signal) {
+                    stopped_by = Some(signal);
+                }
                 child.forward(signal);
             }
             event = child.next() => match event {
                 Event::Paused => child.resume(),
-                Event::Exited(code) => {
+                Event::Exited(code) => break CliError::Exit(code),
+                Event::Failed(error) => break error,
+            },
+            snapshot = mirror.changed() => match variables(&snapshot.keys, &prefix) {
+                Ok(next) if next == current => {}
+                Ok(next) => {
+                    let verb = if stopped_by.is_some() { "stopping" } else { "restarting" };
+                    output.info(&format!("The keys have changed; {verb} the command"));
                     child.stop().await;
-                    return Err(CliError::Exit(code));
+                    if let Some(signal) = stopped_by.or(signals.take_stop()) {
+                        return Err(CliError::Exit(child::killed_by(signal.as_raw())));
+                    }
+                    child = spawn(&next).await?;
+                    current = next;
+                }
+                Err(error) => {
+                    warn(&format!("the command keeps its old variables: {}", error.message()));
                 }
             },
-            keys = mirror.changed(), if is_following => {
-                is_following = keys.is_ok();
-                match keys.map_err(CliError::from).and_then(|keys| variables(&keys, &prefix)) {
-                    Ok(next) if next == current => {}
-                    Ok(next) => {
-                        output.info("The keys have changed; restarting the command");
-                        child.stop().await;
-                        if let Some(signal) = signals.take_stop() {
-                            return Err(CliError::Exit(child::killed_by(signal.as_raw())));
-                        }
-                        (child, current) = (Child::spawn(command(&next), None)?, next);
-                    }
-                    Err(error) => {
-                        warn(&format!("the command keeps its old variables: {}", error.message()));
-                    }
-                }
-            }
         }
-    }
+    };
+    child.stop().await;
+    Err(end)
 }

@@ -3,10 +3,10 @@
 use super::document::{Entry, Format, directory};
 use super::error::CliError;
 use super::keys::list_all;
+use super::names::folder;
 use super::output::{Output, count_keys, escape, print, warn};
 use super::past::{Past, SourceArgs, refusal, starts_at};
 use super::shared::MomentArgs;
-use super::values::folder;
 use clap::Args;
 use raft_kv_backup::Progress;
 use raft_kv_client::{Bytes, Client, Item, KeyRange, Revision};

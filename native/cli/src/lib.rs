@@ -98,6 +98,9 @@ pub fn main(command_line: Vec<OsString>, page: Page) -> ExitCode {
     if command_line.first().is_some_and(|name| name == child::GUARD_NAME) {
         return child::guard(&command_line);
     }
+    if command_line.first().is_some_and(|name| name == render::WORKER_NAME) {
+        return render::worker();
+    }
     // Usage errors must honour --json even though parsing failed.
     let json = command_line.iter().any(|argument| argument == "--json");
     let cli = match args::parse(command_line) {

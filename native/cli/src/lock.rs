@@ -2,7 +2,7 @@
 
 mod holder;
 
-use super::child::{self, Child, Event, Signals, killed_by};
+use super::child::{self, Child, Event, Kind, LOCK_LOST, Reaper, Signals, asks_to_stop, killed_by};
 use super::error::CliError;
 use super::output::{Output, escape, warn};
 use super::values::{bytes, name, ttl};
@@ -124,8 +124,6 @@ pub(super) async fn elect(
     }
 }
 
-const LOST: &str = "lock_lost";
-
 /// How long a lost lock waits to learn that its credential has ended. A node says that at once.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -140,7 +138,7 @@ async fn contend(
 ) -> Result<(), CliError> {
     let lease = client.lease(holder.ttl).await?;
     let result = hold(name, value, times, &holder.command, &lease, client, output).await;
-    if matches!(result, Err(CliError::Other { code: LOST, .. }))
+    if matches!(result, Err(CliError::Other { code: LOCK_LOST, .. }))
         && let Ok(Err(ClientError::Api(error @ (Error::Denied { .. } | Error::Auth { .. })))) =
             timeout(REASON_TIMEOUT, client.request(Request::Status)).await
     {
@@ -236,35 +234,40 @@ async fn hold(
         let value = json!({ "key": key, "lease": lease.id(), "fencing_token": token });
         output.line(&value, &format!("OK ({state} with fencing token {token})"))?;
         return tokio::select! {
-            _ = signals.next() => Ok(()),
+            signal = signals.next() => match signal {
+                _ if asks_to_stop(signal) => Ok(()),
+                // A closed terminal releases the lock too, but nobody has asked for that.
+                _ => Err(CliError::Exit(killed_by(signal.as_raw()))),
+            },
             () = lock.lost() => Err(lost("while holding it")),
         };
     };
     command.env("RAFT_FENCING_TOKEN", token.to_string());
-    let mut child = Child::spawn(command, Some(lease.clone()))?;
+    let mut child = Child::spawn(&command, Kind::Holder(lease.clone()), &Reaper::start()?).await?;
     let mut is_lost = pin!(lock.lost());
     let exit_code = loop {
         tokio::select! {
             // If both are ready, the command may have run without the lock.
             biased;
-            () = &mut is_lost => break None,
+            () = &mut is_lost => break Err(lost("and the command was stopped")),
             signal = signals.next() => child.forward(signal),
             event = child.next() => match event {
                 // The guard may have noticed it first.
-                _ if lease.is_lost() => break None,
-                Event::Exited(code) => break Some(code),
+                _ if lease.is_lost() => break Err(lost("and the command was stopped")),
+                Event::Exited(code) => break Ok(code),
+                Event::Failed(error) => break Err(error),
                 Event::Paused => child.resume(),
             },
         }
     };
     child.stop().await;
+    let exit_code = exit_code?;
     if let Some(left) = times.hold.and_then(|hold| hold.checked_sub(acquired_at.elapsed()))
-        && exit_code.is_some()
         && let Err(error) = leave_taken(&lock, &held_by, left, client).await
     {
         warn(&format!("cannot confirm --hold, so another host may run the command too: {error}"));
     }
-    Err(exit_code.map_or_else(|| lost("and the command was stopped"), CliError::Exit))
+    Err(CliError::Exit(exit_code))
 }
 
 fn lost(when: &str) -> CliError {
@@ -272,5 +275,5 @@ fn lost(when: &str) -> CliError {
         "lock lost {when}: its key was deleted, or its lease could not be renewed in time; check \
          the cluster, or raise --ttl"
     );
-    CliError::Other { code: LOST, message, exit_code: 1 }
+    CliError::Other { code: LOCK_LOST, message, exit_code: 1 }
 }

@@ -7,7 +7,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The pause after a request has failed in spite of its own retries.
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// The pause after a refusal, which someone has to put right. A log-in takes much of a node's time.
+const REFUSAL_DELAY: Duration = Duration::from_secs(2);
 
 /// How often a command asks whether its cluster is still the same.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -17,20 +20,22 @@ pub(super) fn is_outage(error: &ClientError) -> bool {
     error.is_transient() || matches!(error, ClientError::Api(Error::ClusterMismatch { .. }))
 }
 
-/// Repeats `attempt` for as long as it fails with an error that `may_pass`, and reports that once.
+/// Repeats `attempt` for as long as it fails with an error that `may_pass`. Reports an outage
+/// or a refusal when it begins.
 pub(super) async fn retry<T, F: Future<Output = Result<T, ClientError>>>(
     output: Output,
     may_pass: impl Fn(&ClientError) -> bool,
     mut attempt: impl FnMut() -> F,
 ) -> Result<T, ClientError> {
-    let mut has_failed = false;
+    let mut was_outage = None;
     loop {
         match attempt().await {
             Err(error) if may_pass(&error) => {
-                if !std::mem::replace(&mut has_failed, true) {
+                let is_outage = is_outage(&error);
+                if was_outage.replace(is_outage) != Some(is_outage) {
                     output.info(&format!("Waiting for the cluster: {error}"));
                 }
-                sleep(RETRY_DELAY).await;
+                sleep(if is_outage { RETRY_DELAY } else { REFUSAL_DELAY }).await;
             }
             result => return result,
         }
@@ -61,13 +66,17 @@ struct Identity {
     first_ancestor: Incarnation,
 }
 
-/// The identity of the client's cluster, if that has a leader.
-async fn identify(client: &Client) -> Option<Identity> {
+/// The identity of the client's cluster, and whether that has a leader.
+async fn identify(client: &Client) -> Option<(Identity, bool)> {
     let client = client.clone().with_timeout(client.timeout().min(POLL_INTERVAL));
     let status: Status = client.call(Request::Status).await.ok()?;
     let incarnation = status.configuration.cluster_incarnation;
-    status.leader.filter(|_| incarnation != Incarnation::UNKNOWN)?;
-    Some(Identity { id: client.cluster()?, incarnation, first_ancestor: status.first_cluster })
+    if incarnation == Incarnation::UNKNOWN {
+        return None;
+    }
+    let id = client.cluster()?;
+    let identity = Identity { id, incarnation, first_ancestor: status.first_cluster };
+    Some((identity, status.leader.is_some()))
 }
 
 /// Waits until the client's cluster does not work, while one of its addresses leads to a cluster
@@ -75,21 +84,22 @@ async fn identify(client: &Client) -> Option<Identity> {
 async fn successor(client: &Client) -> Client {
     let own = loop {
         match identify(client).await {
-            Some(own) => break own,
+            // A command may start during the very outage that ends with a restore.
+            Some((own, _)) => break own,
             None => sleep(RETRY_DELAY).await,
         }
     };
     loop {
         sleep(POLL_INTERVAL).await;
-        if identify(client).await == Some(own) {
+        if identify(client).await == Some((own, true)) {
             continue;
         }
         for address in client.addresses() {
             let other = Client::new(vec![address], client.timeout());
             let other = other.with_options(client.options().clone());
-            let is_successor = |it: Identity| {
+            let is_successor = |(it, has_leader): (Identity, bool)| {
                 let is_related = it.first_ancestor == own.first_ancestor;
-                it != own && (is_related || it.id.has_same_addresses(own.id))
+                has_leader && it != own && (is_related || it.id.has_same_addresses(own.id))
             };
             if identify(&other).await.is_some_and(is_successor) {
                 other.add_addresses(&client.addresses());

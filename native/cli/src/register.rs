@@ -1,18 +1,21 @@
 //! `raft-cli register`: keeps a key for exactly as long as a service is healthy.
 
 mod check;
+mod https;
 mod listing;
 
-use super::child::{self, Child, Event, Signals, asks_to_stop};
+use super::child::{self, Child, Event, Kind, Reaper, Signals, asks_to_stop};
 use super::error::CliError;
 use super::output::Output;
 use super::values::{bytes, name, ttl};
-use check::Check;
+use check::{Check, Target};
 use clap::Args;
 use listing::Listing;
-use raft_kv_client::{Bytes, Client};
+use raft_kv_client::{Bytes, Client, ClientError};
+use rustix::process::Signal;
 use std::ffi::OsString;
 use std::future::pending;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -26,7 +29,7 @@ Examples:
 The key exists while the check passes and COMMAND runs, and is written again after any outage. It is
 deleted at once after a failed check, and before COMMAND gets a SIGTERM or SIGINT. If raft-cli is
 killed, the key ends after --ttl. The check runs every tenth of --ttl, and may take half of it.
-Exits with COMMAND's exit code; without one, it runs until a signal.";
+Exits with COMMAND's exit code; without one, it runs until SIGTERM or SIGINT.";
 
 /// How long a service that is told to stop goes on while its key is being deleted.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,8 +46,12 @@ pub(super) struct RegisterArgs {
     ttl: u64,
     /// An http or https URL that must answer with a status below 400, a tcp://HOST:PORT that must
     /// accept a connection, or a shell command that must succeed
-    #[arg(long, value_name = "URL|COMMAND", value_parser = Check::parse)]
-    check: Option<Check>,
+    #[arg(long, value_name = "URL|COMMAND", value_parser = Target::parse)]
+    check: Option<Target>,
+    /// The certificates that an https check trusts, in PEM: the service's own, or its CA's. The
+    /// file is read for each check [default: the system's CAs]
+    #[arg(long, value_name = "FILE", requires = "check")]
+    check_ca: Option<PathBuf>,
     /// The service to run
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -56,29 +63,30 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<(), CliError> {
     let mut signals = Signals::install()?;
-    let mut child = child::command(&args.command).map(|it| Child::spawn(it, None)).transpose()?;
+    let reaper = Reaper::start()?;
+    let check = args.check.map(|it| Check::new(it, args.check_ca, &reaper)).transpose()?;
+    let mut child = match child::command(&args.command) {
+        Some(command) => Some(Child::spawn(&command, Kind::Service(Signal::TERM), &reaper).await?),
+        None => None,
+    };
     let is_wanted = watch::Sender::new(false);
     let listing = Listing::new(args.key, bytes(args.value), args.ttl, &is_wanted, *output);
     let mut kept = pin!(listing.keep(client));
-    let mut checks = Some(Box::pin(watch_health(args.check, args.ttl, &is_wanted, output)));
+    let mut checks = Some(Box::pin(watch_health(check, args.ttl, &is_wanted, output)));
     let result = loop {
         tokio::select! {
-            Err(error) = &mut kept => {
-                if let Some(child) = child {
-                    child.stop().await;
-                }
-                return Err(error.into());
-            }
+            Err(error) = &mut kept => return Err(stop_after(error, child).await),
             Some(()) = async { checks.as_mut()?.await; Some(()) } => checks = None,
             signal = signals.next() => {
-                if child.is_none() {
-                    break Ok(());
-                } else if asks_to_stop(signal) {
+                if asks_to_stop(signal) {
+                    if child.is_none() {
+                        break Ok(());
+                    }
                     // Clients should stop coming before the service stops answering.
                     checks = None;
                     is_wanted.send_replace(false);
                     tokio::select! {
-                        Err(error) = &mut kept => return Err(error.into()),
+                        Err(error) = &mut kept => return Err(stop_after(error, child).await),
                         _ = timeout(DRAIN_TIMEOUT, listing.withdrawn()) => {}
                     }
                 }
@@ -88,6 +96,7 @@ pub(super) async fn run(
                 match event {
                     Event::Paused => child.iter().for_each(Child::resume),
                     Event::Exited(code) => break Err(CliError::Exit(code)),
+                    Event::Failed(error) => break Err(error),
                 }
             }
         }
@@ -105,6 +114,13 @@ pub(super) async fn run(
         child.stop().await;
     }
     result
+}
+
+async fn stop_after(error: ClientError, child: Option<Child>) -> CliError {
+    if let Some(child) = child {
+        child.stop().await;
+    }
+    error.into()
 }
 
 async fn next_event(child: Option<&mut Child>) -> Event {

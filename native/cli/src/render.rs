@@ -1,22 +1,32 @@
 //! `raft-cli render`: keeps files equal to the keys under a prefix, and reloads their service.
 
+mod attributes;
+mod conversion;
 mod file;
+mod functions;
+mod operators;
 mod template;
+mod worker;
 
-use super::child::{self, Signals, killed_by};
+pub(super) use worker::{WORKER_NAME, worker};
+
+use super::child::{self, Reaper, Signals, killed_by};
 use super::error::CliError;
-use super::mirror::{self, Keys, Mirror};
+use super::mirror::{Mirror, Snapshot};
+use super::names::check_folder;
+use super::outage::{across_restores, is_outage, retry};
 use super::output::{Output, escape, warn};
 use super::shared::EXIT_OTHER;
 use super::values::bytes;
 use clap::Args;
 use file::{Installed, Staged};
-use raft_kv_client::{Bytes, Client, Error};
+use raft_kv_client::{Bytes, Client, ClientError, Error, KeyRange, Range};
 use raft_kv_protocol::text::shell;
 use rustix::process::Signal;
 use serde_json::json;
 use std::ffi::{OsStr, OsString};
-use std::io;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -31,16 +41,18 @@ Examples:
   raft-cli render app/ a.j2:a.conf b.j2:b.conf --once
   raft-cli render tls/cert --value cert.pem -- systemctl reload app
 Templates have Jinja's syntax. `keys` maps each name below PREFIX to its value:
-  listen {{ keys['port'] }};
-  {% for name, address in keys.items() %}server {{ address }};{% endfor %}
+  listen {{ keys['port'] | int }};
+  {% for value in keys.values() if value is address %}server {{ value }};{% endfor %}
 Renders at the start and after changes, always from one revision. A file is replaced atomically, and
-keeps its mode and owner; only its owner can read a new one. COMMAND runs if a file has changed.
-After a missing key, a failed check or an outage, all files stay as they are.";
+keeps its permissions; only its owner can read a new one. COMMAND runs if a file has changed.
+After a missing key, a failed check or an outage, and in a new, empty cluster, all files stay as
+they are. SIGHUP makes it read the templates again.";
 
 /// What stands for the new file in `--check`.
 const PLACEHOLDER: &str = "{}";
 
-/// The longest time until a failed write, check or reload is repeated without a change of the keys.
+/// The time until a failed update is repeated doubles from the first of these to the second.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// How long a check or a reload may hold up later changes.
@@ -69,9 +81,10 @@ pub(super) struct RenderArgs {
 }
 
 /// A file, and the template for it unless it is a copy of one value.
+#[derive(Clone)]
 struct Target {
     path: PathBuf,
-    template: Option<Template>,
+    template: Option<(PathBuf, Template)>,
 }
 
 pub(super) async fn run(
@@ -79,47 +92,25 @@ pub(super) async fn run(
     client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
-    let prefix = bytes(args.prefix.clone());
-    let (targets, signals) = (targets(&args)?, Signals::install()?);
-    let mut renderer = Renderer { args, output, targets, signals, signal: None };
+    let mut prefix = bytes(args.prefix.clone());
+    // With only --value, it is a whole key.
+    if !args.files.is_empty() {
+        prefix = check_folder(prefix).map_err(|problem| {
+            CliError::usage(format!("invalid prefix {}: {problem}", args.prefix.display()))
+        })?;
+    }
+    let targets = targets(&args)?;
+    let signals = Signals::install()?;
+    let reaper = Reaper::start()?;
+    let mut renderer = Renderer { args, prefix, output, targets, reaper, signals, signal: None };
     if renderer.args.once {
-        let (keys, _) = tokio::select! {
-            read = mirror::read(client, &prefix) => read?,
-            signal = renderer.signals.next() => {
-                return Err(CliError::Exit(killed_by(signal.as_raw())));
-            }
-        };
-        let contents = renderer.render(&keys, &prefix)?;
-        return renderer.update(&contents).await;
+        return renderer.run_once(client).await;
     }
-    let mut mirror = Mirror::start(client, &prefix, *output);
-    // What should be in the files but may not be, and when to try again.
-    let mut pending: Option<(Vec<Bytes>, Duration)> = None;
-    let mut last_warning = String::new();
-    while renderer.signal.is_none() {
-        let delay = pending.as_ref().map_or(Duration::MAX, |(_, delay)| *delay);
-        let attempt = tokio::select! {
-            _ = renderer.signals.next() => break,
-            keys = mirror.changed() => {
-                renderer.render(&keys?, &prefix).map(|it| (it, Duration::from_secs(1)))
-            }
-            () = sleep(delay), if pending.is_some() => Ok(pending.take().expect("it is set")),
-        };
-        let result = match attempt {
-            Ok((contents, delay)) => {
-                let result = renderer.update(&contents).await;
-                pending = result.is_err().then(|| (contents, RETRY_DELAY_MAX.min(2 * delay)));
-                result
-            }
-            Err(error) => Err(error),
-        };
-        let warning = result.err().map(|error| error.message()).unwrap_or_default();
-        if std::mem::replace(&mut last_warning, warning) != last_warning && !last_warning.is_empty()
-        {
-            warn(&last_warning);
-        }
+    match renderer.follow(client).await {
+        // A service is meant to end with a signal.
+        Err(_) if renderer.signal.is_some() => Ok(()),
+        result => result,
     }
-    Ok(())
 }
 
 fn targets(args: &RenderArgs) -> Result<Vec<Target>, CliError> {
@@ -135,7 +126,8 @@ fn targets(args: &RenderArgs) -> Result<Vec<Target>, CliError> {
             )));
         };
         let [source, path] = [source, path].map(|it| Path::new(OsStr::from_bytes(it)));
-        targets.push(Target { path: path.to_owned(), template: Some(Template::read(source)?) });
+        let template = Some((source.to_owned(), Template::read(source)?));
+        targets.push(Target { path: path.to_owned(), template });
         used.extend(file::resolve(source));
     }
     for Target { path, .. } in &targets {
@@ -153,36 +145,175 @@ fn targets(args: &RenderArgs) -> Result<Vec<Target>, CliError> {
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> CliError {
-    CliError::io(format!(
-        "cannot replace {} ({error}); check that you own it, and may write to its directory",
-        path.display()
-    ))
+    let advice = match error.kind() {
+        ErrorKind::PermissionDenied => "check that you own it, and may write to its directory",
+        ErrorKind::ReadOnlyFilesystem => "mount both it and its directory writable",
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free some space on its disk",
+        ErrorKind::NotFound => "create its directory",
+        ErrorKind::CrossesDevices => "mount its directory instead of the file alone",
+        _ => "check the path",
+    };
+    CliError::io(format!("cannot replace {} ({error}); {advice}", path.display()))
+}
+
+/// Waits until the cluster answers, and returns a client for it.
+///
+/// # Errors
+/// The cluster refuses the first read. The prefix or the user is likely to be mistyped then.
+async fn connect(client: &Client, prefix: &Bytes, output: Output) -> Result<Client, ClientError> {
+    let first_read = async |client: Client| {
+        let range = Range::new(KeyRange::Prefix(prefix.clone()));
+        retry(output, is_outage, || client.range(range.clone())).await?;
+        Ok(client)
+    };
+    across_restores(client.clone(), output, first_read).await
+}
+
+/// Runs `work` unless one of the `signals` asks to stop first, which it then stores in `signal`.
+async fn unless_stopped<T, E: Into<CliError>>(
+    signals: &mut Signals,
+    signal: &mut Option<Signal>,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, CliError> {
+    tokio::select! {
+        biased;
+        stop = signals.next_stop() => Err(CliError::Exit(killed_by(signal.insert(stop).as_raw()))),
+        result = work => result.map_err(Into::into),
+    }
+}
+
+/// Checks the syntax of all templates.
+async fn check_syntax(targets: &[Target], reaper: &Reaper) -> Result<(), CliError> {
+    for (_, template) in targets.iter().filter_map(|target| target.template.as_ref()) {
+        worker::check(template, reaper).await?;
+    }
+    Ok(())
+}
+
+/// The contents of all files, or none: they belong together.
+async fn render(
+    targets: &[Target],
+    snapshot: &Snapshot,
+    prefix: &Bytes,
+    reaper: &Reaper,
+) -> Result<Vec<Bytes>, CliError> {
+    let not_found = |message| CliError::reworded(&Error::NotFound.into(), message);
+    let mut contents = Vec::new();
+    for Target { path, template } in targets {
+        let content = match (template, snapshot.keys.get(&Bytes::new())) {
+            (Some((_, template)), _) => {
+                worker::render(template, &snapshot.keys, prefix, reaper).await?.into()
+            }
+            (None, Some(value)) => value.clone(),
+            (None, None) => {
+                return Err(not_found(format!("there is no key {}; set it", escape(prefix))));
+            }
+        };
+        // The file may be the last copy of keys that the cluster has lost.
+        if !snapshot.is_used && fs::read(path).is_ok_and(|old| !old.is_empty() && old != *content) {
+            return Err(not_found(format!(
+                "the cluster has no key under {} and remembers none, so it may have lost them; \
+                 check the prefix and set its keys, or delete {} to render it without keys",
+                escape(prefix),
+                path.display()
+            )));
+        }
+        contents.push(content);
+    }
+    Ok(contents)
 }
 
 struct Renderer<'a> {
     args: RenderArgs,
+    prefix: Bytes,
     output: &'a Output,
     targets: Vec<Target>,
+    reaper: Reaper,
     signals: Signals,
-    /// A signal that has arrived during a command. It takes effect after the update.
+    /// The signal that has asked to stop. An update that has written files is finished first.
     signal: Option<Signal>,
 }
 
 impl Renderer<'_> {
-    /// The contents of all files, or none: they belong together.
-    fn render(&self, keys: &Keys, prefix: &[u8]) -> Result<Vec<Bytes>, CliError> {
-        let contents = self.targets.iter().map(|target| match &target.template {
-            Some(template) => template.render(keys, prefix).map(Bytes::from),
-            None => keys.get(&Bytes::new()).cloned().ok_or_else(|| {
-                let message = format!("there is no key {}; set it", escape(prefix));
-                CliError::reworded(&Error::NotFound.into(), message)
-            }),
-        });
-        let contents: Result<_, _> = contents.collect();
-        contents.map_err(|error| error.map_message(|cause| format!("no file was changed: {cause}")))
+    async fn run_once(&mut self, client: &Client) -> Result<(), CliError> {
+        let start = async {
+            check_syntax(&self.targets, &self.reaper).await?;
+            Ok::<_, CliError>(Snapshot::read(client, &self.prefix).await?)
+        };
+        let (snapshot, _) = unless_stopped(&mut self.signals, &mut self.signal, start).await?;
+        self.update(&snapshot).await
     }
 
-    async fn update(&mut self, contents: &[Bytes]) -> Result<(), CliError> {
+    async fn follow(&mut self, client: &Client) -> Result<(), CliError> {
+        let mut hangups = Signals::of(&[Signal::HUP])?;
+        let start = async {
+            check_syntax(&self.targets, &self.reaper).await?;
+            let client = connect(client, &self.prefix, *self.output).await?;
+            let mut mirror = Mirror::start(&client, &self.prefix, *self.output);
+            Ok::<_, CliError>((mirror.changed().await, mirror))
+        };
+        let (mut snapshot, mut mirror) =
+            unless_stopped(&mut self.signals, &mut self.signal, start).await?;
+        let mut delay = RETRY_DELAY_MIN;
+        let mut last_warning = None;
+        loop {
+            let warning = self.update(&snapshot).await.err().map(|error| error.message());
+            if self.signal.is_some() {
+                return Ok(());
+            }
+            if let Some(new) = &warning
+                && warning != last_warning
+            {
+                warn(new);
+            }
+            last_warning = warning;
+            delay = tokio::select! {
+                _ = self.signals.next_stop() => return Ok(()),
+                _ = hangups.next() => {
+                    self.read_templates().await?;
+                    last_warning = None;
+                    RETRY_DELAY_MIN
+                }
+                next = mirror.changed() => {
+                    snapshot = next;
+                    RETRY_DELAY_MIN
+                }
+                () = sleep(delay), if last_warning.is_some() => RETRY_DELAY_MAX.min(2 * delay),
+            };
+        }
+    }
+
+    /// Reads all templates again, or else keeps them all. Fails only after a signal to stop.
+    async fn read_templates(&mut self) -> Result<(), CliError> {
+        let mut targets = self.targets.clone();
+        let read = async {
+            for (source, template) in targets.iter_mut().filter_map(|it| it.template.as_mut()) {
+                // A pipe would now be empty.
+                if !source.exists() || source.is_file() {
+                    *template = Template::read(source)?;
+                }
+            }
+            check_syntax(&targets, &self.reaper).await
+        };
+        match unless_stopped(&mut self.signals, &mut self.signal, read).await {
+            Ok(()) => {
+                self.targets = targets;
+                self.output.info("Read the templates again");
+            }
+            Err(error) if self.signal.is_some() => return Err(error),
+            Err(error) => warn(&format!("the old templates stay in use: {}", error.message())),
+        }
+        Ok(())
+    }
+
+    async fn update(&mut self, snapshot: &Snapshot) -> Result<(), CliError> {
+        let contents = render(&self.targets, snapshot, &self.prefix, &self.reaper);
+        let contents = unless_stopped(&mut self.signals, &mut self.signal, contents).await;
+        let unchanged = |cause| format!("no file was changed: {cause}");
+        self.install(&contents.map_err(|error| error.map_message(unchanged))?).await
+    }
+
+    async fn install(&mut self, contents: &[Bytes]) -> Result<(), CliError> {
         let mut staged = Vec::new();
         for (Target { path, .. }, content) in self.targets.iter().zip(contents) {
             let file = Staged::unless_equal(path, content).map_err(|it| unwritable(path, &it))?;
@@ -248,7 +379,8 @@ impl Renderer<'_> {
 
     /// Runs a check or a reload. Returns how it has failed, as the rest of a sentence.
     async fn run(&mut self, command: Command) -> Result<Option<String>, CliError> {
-        let (code, signal) = child::run_for(COMMAND_TIMEOUT, command, &mut self.signals).await?;
+        let (code, signal) =
+            child::run_for(COMMAND_TIMEOUT, command, &mut self.signals, &self.reaper).await?;
         self.signal = self.signal.or(signal);
         Ok(match code {
             Some(0) => None,

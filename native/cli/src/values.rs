@@ -15,8 +15,6 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-pub(super) use super::names::folder;
-
 /// Parses a duration from 1 ms to 1 day. A bare number is in seconds.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
     let duration = typed::duration_in("s", text)?;

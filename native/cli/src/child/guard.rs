@@ -1,146 +1,188 @@
-//! A second process that stops a command, even if `raft-cli` has been killed or is frozen.
+//! The process between `raft-cli` and its command, which makes the system calls for [`step`].
 //!
-//! `raft-cli` tells the guard through a pipe until when it holds its lock, if it has one. The guard
-//! acts when that time passes, or when the pipe closes. It has a name and a process group of its
-//! own, so that a signal for `raft-cli` or for the command does not reach it.
+//! It is the command's parent and a subreaper, so it can stop all descendants even if `raft-cli`
+//! has been killed or is frozen. It ends when they have.
 
+use super::command::helper;
+use super::family::{Family, adopt_orphans};
+use super::messages::{Order, Receiver, Report, Start, send};
+use super::reaper::{Process, Reaper};
+use super::signals::Signals;
+use super::state::{Action, Event, Left, Policy, State, step};
 use raft_kv_net::clock::since_boot;
-use rustix::process::{
-    Pid, Signal, getpgid, kill_process, kill_process_group, test_kill_process_group,
-};
-use serde::{Deserialize, Serialize};
-use std::ffi::OsString;
-use std::io::{self, Write as _};
+use rustix::io::{Errno, FdFlags, fcntl_setfd};
+use rustix::process::{Pid, Signal, WaitOptions, wait};
+use std::ffi::{OsStr, OsString};
+use std::io::{self, PipeWriter};
+use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::os::unix::process::CommandExt as _;
-use std::process::{self, Command, ExitCode, Stdio};
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::process::{Command, ExitCode};
 use std::time::Duration;
-use std::{env, fs, thread};
+use tokio::time::sleep;
 
 /// The name under which `raft-cli` runs as a guard.
-pub(crate) const GUARD_NAME: &str = "raft-lock-guard";
+pub(crate) const GUARD_NAME: &str = "raft-guard";
 
-/// The longest sleep between two readings of the clock. Timers stop while the machine is suspended.
+/// The longest sleep while a lease lasts. Timers stop while the machine is suspended.
 const SLEEP_MAX: Duration = Duration::from_millis(200);
 
-/// How often the guard looks whether the processes have ended.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often to look whether processes have ended. Only a child says so by a signal.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// One line on the pipe.
-#[derive(Debug, Deserialize, Serialize)]
-enum Message {
-    /// The command's process group.
-    Started(i32),
-    /// The lock is held until the clock reads this.
-    HeldUntil(Duration),
-    /// The command has ended by itself. The daemons that it has detached are meant to stay.
-    Exited,
+/// Starts a guard. Returns it with the pipes to and from it.
+pub(super) fn spawn(reaper: &Reaper) -> io::Result<(Process, PipeWriter, Receiver)> {
+    let (its_orders, orders) = io::pipe()?;
+    let (reports, its_reports) = io::pipe()?;
+    let mut command = helper(GUARD_NAME)?;
+    // The standard streams are for the command. No other child starts before these are closed.
+    for pipe in [its_orders.as_fd(), its_reports.as_fd()] {
+        fcntl_setfd(pipe, FdFlags::empty())?;
+        command.arg(pipe.as_raw_fd().to_string());
+    }
+    Ok((reaper.spawn(&mut command)?, orders, Receiver::new(reports)?))
 }
 
-/// The end of `raft-cli`.
-pub(super) struct Guard(process::Child);
+/// Runs the guard, with the arguments of [`spawn`].
+pub(crate) fn guard(command_line: &[OsString]) -> ExitCode {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::set_name(c"raft-guard");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime.ok().and_then(|runtime| runtime.block_on(run(command_line))) {
+        Some(()) => ExitCode::SUCCESS,
+        None => ExitCode::FAILURE,
+    }
+}
+
+async fn run(command_line: &[OsString]) -> Option<()> {
+    let [_, orders, reports] = command_line else { return None };
+    let mut orders = Receiver::new(inherited(orders)?.into()).ok()?;
+    let reports = PipeWriter::from(inherited(reports)?);
+    // systemd sends SIGTERM to every process of a service, and the guard must outlive the rest.
+    let _ignored = Signals::install().ok()?;
+    let changes = Signals::of(&[Signal::CHILD]).ok()?;
+    adopt_orphans();
+
+    let start: Start = orders.next().await?;
+    let stop_signal = Signal::from_named_raw(start.stop_signal)?;
+    if since_boot() >= start.held_until {
+        return Some(());
+    }
+    let mut command = Command::new(start.program);
+    command.args(start.arguments).envs(start.variables).process_group(0);
+    let main = match command.spawn() {
+        Ok(child) => Pid::from_child(&child),
+        Err(error) => {
+            let errno = Errno::from_io_error(&error).unwrap_or(Errno::INVAL);
+            send(&reports, &Report::CannotStart(errno.raw_os_error()));
+            return Some(());
+        }
+    };
+    send(&reports, &Report::Started(main.as_raw_pid()));
+    let guard = Guard {
+        state: State::Running { held_until: start.held_until },
+        policy: Policy { stop_signal, grace: start.grace },
+        family: Family { main },
+        has_main: true,
+        reports,
+    };
+    guard.supervise(orders, changes).await;
+    Some(())
+}
+
+/// Takes the pipe with this number, and keeps it from the command.
+#[expect(unsafe_code, reason = "std has no safe way to take an inherited descriptor")]
+fn inherited(number: &OsStr) -> Option<OwnedFd> {
+    let number: u16 = number.to_str()?.parse().ok()?;
+    // SAFETY: `spawn` has left this descriptor open, and nothing else in this process knows it.
+    let pipe = unsafe { OwnedFd::from_raw_fd(number.into()) };
+    fcntl_setfd(&pipe, FdFlags::CLOEXEC).ok()?;
+    Some(pipe)
+}
+
+struct Guard {
+    state: State,
+    policy: Policy,
+    family: Family,
+    /// Whether the main process has yet to be reaped.
+    has_main: bool,
+    reports: PipeWriter,
+}
 
 impl Guard {
-    /// Starts the guard of `command`, which gets `grace` between SIGTERM and SIGKILL. Descendants
-    /// inherit the variable `marker`, also those that leave the process group.
-    pub(super) fn spawn(
-        command: &mut Command,
-        marker: String,
-        grace: Duration,
-    ) -> io::Result<Self> {
-        command.env(&marker, "held");
-        let mut guard = Command::new(env::current_exe()?);
-        guard.arg0(GUARD_NAME).args([marker, grace.as_millis().to_string()]).process_group(0);
-        guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
-    }
-
-    pub(super) fn on_started(&mut self, group: Pid) {
-        self.send(&Message::Started(group.as_raw_pid()));
-    }
-
-    /// Extends the time for which the command may run to what `time_left` returns.
-    pub(super) fn extend(&mut self, time_left: impl FnOnce() -> Duration) {
-        // A pause between the two readings then makes the deadline earlier.
-        let now = since_boot();
-        self.send(&Message::HeldUntil(now + time_left()));
-    }
-
-    pub(super) fn on_exited(&mut self) {
-        self.send(&Message::Exited);
-    }
-
-    fn send(&mut self, message: &Message) {
-        let line = serde_json::to_string(message).expect("a message can be encoded") + "\n";
-        let _ = self.0.stdin.as_mut().map(|pipe| pipe.write_all(line.as_bytes()));
-    }
-
-    /// Has the guard stop what is left of the command. Returns whether it has done so.
-    pub(super) fn finish(&mut self) -> bool {
-        drop(self.0.stdin.take());
-        !matches!(self.0.try_wait(), Ok(None))
-    }
-}
-
-/// Runs the guard, with the arguments of [`Guard::spawn`].
-pub(crate) fn guard(command_line: &[OsString]) -> ExitCode {
-    let [_, marker, grace_ms] = command_line else { return ExitCode::FAILURE };
-    let grace = Duration::from_millis(grace_ms.to_string_lossy().parse().unwrap_or(0));
-    #[cfg(target_os = "linux")]
-    let _ = rustix::thread::set_name(c"raft-lock-guard");
-    let (sender, messages) = mpsc::channel();
-    thread::spawn(move || {
-        let lines = io::stdin().lines().map_while(Result::ok);
-        lines.flat_map(|line| serde_json::from_str(&line)).try_for_each(|it| sender.send(it))
-    });
-
-    let marker = Some(format!("{}=held", marker.display()));
-    let (mut processes, mut held_until) = (Processes { group: None, marker }, Duration::MAX);
-    loop {
-        let left = held_until.saturating_sub(since_boot());
-        match messages.recv_timeout(left.min(SLEEP_MAX)) {
-            Ok(Message::Started(group)) => processes.group = Pid::from_raw(group),
-            Ok(Message::HeldUntil(time)) => held_until = time,
-            Ok(Message::Exited) => processes.marker = None,
-            Err(RecvTimeoutError::Timeout) if !left.is_zero() => {}
-            Err(_) => break,
+    async fn supervise(mut self, mut orders: Receiver, mut changes: Signals) {
+        let mut has_orders = true;
+        while let Some(time) = self.time_to_sleep() {
+            tokio::select! {
+                // A renewal that has arrived in time counts, even if the guard reads it late.
+                biased;
+                order = orders.next(), if has_orders => match order {
+                    Some(Order::HeldUntil(time)) => self.handle(Event::Renewed(time)),
+                    Some(Order::Signal(number)) => {
+                        if let Some(signal) = Signal::from_named_raw(number) {
+                            self.handle(Event::Signal(signal));
+                        }
+                    }
+                    None => {
+                        has_orders = false;
+                        self.handle(Event::Stop);
+                    }
+                },
+                _ = changes.next() => self.tick(),
+                () = sleep(time) => self.tick(),
+            }
         }
     }
-    processes.signal(Signal::TERM);
-    let kill_at = since_boot().min(held_until) + grace;
-    while processes.exist() && since_boot() < kill_at {
-        thread::sleep(POLL_INTERVAL);
-    }
-    processes.signal(Signal::KILL);
-    ExitCode::SUCCESS
-}
 
-/// A command and its descendants.
-struct Processes {
-    group: Option<Pid>,
-    /// The entry in their environments.
-    marker: Option<String>,
-}
-
-impl Processes {
-    /// Those that are not in the group. Only Linux tells them.
-    fn strays(&self) -> impl Iterator<Item = Pid> {
-        let entries = self.marker.iter().flat_map(|_| fs::read_dir("/proc")).flatten().flatten();
-        entries.filter_map(|entry| {
-            let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-            let environment = fs::read(entry.path().join("environ")).ok()?;
-            let marker = self.marker.as_ref()?.as_bytes();
-            let is_own = environment.split(|byte| *byte == 0).any(|it| it == marker);
-            (is_own && getpgid(Some(pid)).ok() != self.group).then_some(pid)
-        })
+    fn time_to_sleep(&self) -> Option<Duration> {
+        match self.state {
+            State::Running { held_until }
+            | State::Paused { held_until }
+            | State::Draining { held_until } => match held_until {
+                Duration::MAX => Some(Duration::MAX),
+                _ => Some(held_until.saturating_sub(since_boot()).min(SLEEP_MAX)),
+            },
+            State::Stopping { .. } | State::Killing { .. } => Some(POLL_INTERVAL),
+            State::Ended => None,
+        }
     }
 
-    fn exist(&self) -> bool {
-        self.group.is_some_and(|group| test_kill_process_group(group).is_ok())
-            || self.strays().next().is_some()
+    /// Reaps the children that have ended, and then looks what is left.
+    fn tick(&mut self) {
+        let options = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
+        while let Ok(Some((pid, status))) = wait(options) {
+            if pid != self.family.main {
+                continue;
+            }
+            if status.continued() {
+                self.handle(Event::Continued);
+            } else if let Some(number) = status.stopping_signal() {
+                self.handle(Event::Paused(Signal::from_named_raw(number).unwrap_or(Signal::STOP)));
+            } else {
+                self.has_main = false;
+                self.handle(Event::Exited(status.as_raw()));
+            }
+        }
+        let left = match self.state {
+            _ if self.has_main => Left::Main,
+            State::Stopping { scope, .. } | State::Killing { scope, .. }
+                if self.family.exists(scope) =>
+            {
+                Left::Others
+            }
+            _ => Left::Nothing,
+        };
+        self.handle(Event::Tick(left));
     }
 
-    fn signal(&self, signal: Signal) {
-        let _ = self.group.map(|group| kill_process_group(group, signal));
-        self.strays().for_each(|pid| _ = kill_process(pid, signal));
+    fn handle(&mut self, event: Event) {
+        let (state, actions) = step(self.state, event, since_boot(), self.policy);
+        self.state = state;
+        for action in actions {
+            match action {
+                Action::Send(scope, signal) => self.family.signal(scope, signal),
+                Action::ReportPause(by) => send(&self.reports, &Report::Paused(by.as_raw())),
+                Action::ReportExit(status) => send(&self.reports, &Report::Exited(status)),
+            }
+        }
     }
 }

@@ -25,6 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Opens the controlling terminal, if the process has one.
 pub(super) fn open_device() -> Option<OwnedFd> {
+    // An earlier `Terminal` has left the signal blocked, and the next command would inherit that.
+    block_sigttou(false);
     open("/dev/tty", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).ok()
 }
 
@@ -55,7 +57,7 @@ impl Terminal {
         let _ = kill_process_group(self.command, Signal::CONT);
     }
 
-    /// Handles a signal that `raft-cli` has received.
+    /// Handles one of the [`SIGNALS`].
     pub(super) fn received(&mut self, signal: Signal) {
         if needs_terminal(signal) {
             if self.take_back() {
@@ -63,22 +65,24 @@ impl Terminal {
             }
             return;
         }
-        self.forwarded = Some(signal);
+        self.on_forwarded(signal);
         let _ = kill_process_group(self.command, signal);
-        if !SIGNALS.contains(&signal) {
-            // A stopped command would not act on the signal.
-            let _ = kill_process_group(self.command, Signal::CONT);
-        }
+    }
+
+    pub(super) fn on_forwarded(&mut self, signal: Signal) {
+        self.forwarded = Some(signal);
     }
 
     /// Handles a stop of the command by `signal`, which may suspend this process for any time.
     /// Returns whether the command should then be resumed. Cancel safe.
     pub(super) async fn command_stopped(&mut self, signal: Signal) -> bool {
-        if needs_terminal(signal) && self.hand_over(getpgrp(), self.command) {
+        let was_in_foreground = tcgetpgrp(&self.device) == Ok(self.command);
+        // The command may have got the terminal while the report of its stop was on the way.
+        if needs_terminal(signal) && (was_in_foreground || self.hand_over(getpgrp(), self.command))
+        {
             return true;
         }
         let was_forwarded = self.forwarded.take() == Some(Signal::TSTP);
-        let was_in_foreground = tcgetpgrp(&self.device) == Ok(self.command);
         if signal == Signal::STOP && !was_forwarded && !was_in_foreground {
             // This is not job control, so the process that stopped the command will continue it.
             return false;

@@ -3,9 +3,9 @@
 use crate::apply::write_keys;
 use crate::difference::ValueArgs;
 use crate::error::CliError;
+use crate::names::folder;
 use crate::output::{Output, count_keys, escape, warn};
 use crate::recover::inquiry::{Answers, Inquiry};
-use crate::values::folder;
 use clap::Args;
 use raft_kv_admin::apply::Desired;
 use raft_kv_backup::file::PartialBackup;

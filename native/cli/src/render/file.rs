@@ -1,12 +1,13 @@
-//! Replaces a file atomically, in a way that can be taken back until a check has passed.
+//! Replaces a file atomically, in a way that can be taken back until a check has passed. A file
+//! that is a mount point cannot be replaced, and is overwritten instead.
 
+use super::attributes;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{self, Path, PathBuf};
-use tempfile::TempPath;
+use tempfile::{NamedTempFile, TempPath};
 
 /// A staged file's name is this, some random letters, and the [`staged_suffix`].
 const STAGED_PREFIX: &str = ".render-";
@@ -69,9 +70,50 @@ fn put_back(path: &Path) -> io::Result<()> {
         unless_missing(fs::remove_file(path))?;
         fs::remove_file(first_mark_of(path))?;
     }
-    // A rename does nothing if both names are those of one file.
     let backup = backup_of(path);
-    unless_missing(fs::rename(&backup, path).and_then(|()| fs::remove_file(&backup)))
+    let restored = if is_mount_point(path) {
+        fs::read(&backup).and_then(|old| overwrite(open_in_place(path)?, &old))
+    } else {
+        fs::rename(&backup, path)
+    };
+    // A rename does nothing if both names are those of one file.
+    unless_missing(restored.and_then(|()| fs::remove_file(&backup)))
+}
+
+/// Whether the file is mounted by itself, as `/etc/hosts` is in a container.
+#[cfg(target_os = "linux")]
+fn is_mount_point(path: &Path) -> bool {
+    use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+    let status = statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
+    status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_mount_point(_path: &Path) -> bool {
+    false
+}
+
+fn open_in_place(path: &Path) -> io::Result<File> {
+    File::options().write(true).open(path)
+}
+
+/// The file is cut only afterwards, so that no reader finds it empty.
+fn overwrite(mut file: File, content: &[u8]) -> io::Result<()> {
+    file.write_all(content)?;
+    file.set_len(content.len() as u64)?;
+    file.sync_data()
+}
+
+/// Writes `content` to a new file beside `target`, which only its owner can read.
+fn write_beside(target: &Path, content: &[u8]) -> io::Result<NamedTempFile> {
+    let mut file = tempfile::Builder::new()
+        .prefix(STAGED_PREFIX)
+        .rand_bytes(STAGED_RANDOM_BYTES)
+        .suffix(&staged_suffix(target))
+        .tempfile_in(target.parent().expect("a resolved path has a directory"))?;
+    file.write_all(content)?;
+    file.as_file().sync_data()?;
+    Ok(file)
 }
 
 /// Removes the unchecked files that a killed process has left.
@@ -119,7 +161,7 @@ pub(super) struct Staged {
 pub(super) struct Installed(Option<PathBuf>);
 
 impl Staged {
-    /// Writes `content` beside `path`, with that file's mode and owner, unless it has that content.
+    /// Writes `content` beside `path`, with that file's attributes, unless it has that content.
     pub(super) fn unless_equal(path: &Path, content: &[u8]) -> io::Result<Option<Self>> {
         let target = resolve(path)?;
         let old = match fs::metadata(&target) {
@@ -129,17 +171,12 @@ impl Staged {
             }
             old => Some(old?),
         };
-        let dir = target.parent().expect("a resolved path has a directory");
-        let mut file = tempfile::Builder::new()
-            .prefix(STAGED_PREFIX)
-            .rand_bytes(STAGED_RANDOM_BYTES)
-            .suffix(&staged_suffix(&target))
-            .tempfile_in(dir)?;
-        file.write_all(content)?;
-        if let Some(old) = &old {
-            copy_owner_and_mode(old, file.as_file())?;
+        let file = write_beside(&target, content)?;
+        if let Some(old) = &old
+            && !is_mount_point(&target)
+        {
+            attributes::copy(&target, old, file.as_file())?;
         }
-        file.as_file().sync_data()?;
         Ok(Some(Self { temporary: file.into_temp_path(), target, replaces: old.is_some() }))
     }
 
@@ -149,6 +186,14 @@ impl Staged {
 
     pub(super) fn install(self) -> io::Result<Installed> {
         let Self { temporary, target, replaces } = self;
+        if is_mount_point(&target) {
+            // A read-only mount must fail before there is a backup, which could not be put back.
+            let file = open_in_place(&target)?;
+            write_beside(&target, &fs::read(&target)?)?.persist(backup_of(&target))?;
+            let installed = Installed(Some(target));
+            overwrite(file, &fs::read(&temporary)?)?;
+            return Ok(installed);
+        }
         if replaces {
             let _ = fs::remove_file(backup_of(&target));
             fs::hard_link(&target, backup_of(&target))?;
@@ -159,14 +204,6 @@ impl Staged {
         temporary.persist(target)?;
         Ok(installed)
     }
-}
-
-fn copy_owner_and_mode(old: &fs::Metadata, file: &File) -> io::Result<()> {
-    let new = file.metadata()?;
-    if (old.uid(), old.gid()) != (new.uid(), new.gid()) {
-        fchown(file, Some(old.uid()), Some(old.gid()))?;
-    }
-    file.set_permissions(old.permissions())
 }
 
 impl Installed {
@@ -188,7 +225,7 @@ impl Drop for Installed {
 mod tests {
     use super::*;
     use std::fs::Permissions;
-    use std::os::unix::fs::{PermissionsExt as _, symlink};
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 
     fn install(path: &Path, content: &str) -> Installed {
         Staged::unless_equal(path, content.as_bytes()).unwrap().unwrap().install().unwrap()

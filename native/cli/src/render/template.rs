@@ -1,90 +1,114 @@
 //! Templates in Jinja's syntax. A missing key is an error, and a value is never escaped or run.
 
-use crate::document::{Kind, Node, json};
+use super::{functions, operators};
 use crate::error::CliError;
 use crate::mirror::Keys;
+use crate::names::is_folder_key;
 use crate::output::escape;
 use crate::shared::{EXIT_OTHER, EXIT_USAGE};
 use crate::values::read_file;
+use minijinja::machinery::{self, CodeGenerator};
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Enumerator, Object, Rest, ValueKind, ValueOrKwargs};
+use minijinja::value::{Enumerator, Object, ValueKind};
 use minijinja::{
     AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context, escape_formatter,
 };
 use raft_kv_client::Bytes;
-use std::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 const BYTES_MAX: usize = 16 << 20;
 
-/// The filters that turn their arguments into text or a number. Even in the strict mode, many of
-/// them would take a missing value for an empty one.
-const CHECKED_FILTERS: &str = "abs bool capitalize e escape float format fromjson indent int \
-    join lines lower pprint replace round safe split string sum title tojson trim upper";
-
+#[derive(Clone, Deserialize, Serialize)]
 pub(super) struct Template {
-    environment: Environment<'static>,
-    name: String,
+    pub(super) name: String,
+    source: String,
+}
+
+/// Why a template has no result, with the message.
+#[derive(Deserialize, Serialize)]
+pub(super) enum Failure {
+    Syntax(String),
+    MissingKey(String),
+    Other(String),
+}
+
+impl From<Failure> for CliError {
+    fn from(failure: Failure) -> Self {
+        let code = "template";
+        match failure {
+            Failure::Syntax(message) => Self::Other { code, message, exit_code: EXIT_USAGE },
+            Failure::MissingKey(message) => {
+                Self::reworded(&raft_kv_client::Error::NotFound.into(), message)
+            }
+            Failure::Other(message) => Self::Other { code, message, exit_code: EXIT_OTHER },
+        }
+    }
 }
 
 impl Template {
     pub(super) fn read(path: &Path) -> Result<Self, CliError> {
-        Self::new(path.display().to_string(), read_file(path, BYTES_MAX)?)
+        Ok(Self { name: path.display().to_string(), source: read_file(path, BYTES_MAX)? })
     }
 
-    fn new(name: String, source: String) -> Result<Self, CliError> {
-        let mut environment = Environment::new();
-        environment.set_undefined_behavior(UndefinedBehavior::Strict);
-        environment.set_auto_escape_callback(|_| AutoEscape::None);
-        environment.set_unknown_method_callback(|state, value, method, arguments| {
-            // The second argument of `get` is a default, which may be missing if it is not needed.
-            arguments.iter().filter(|_| method != "get").try_for_each(check_argument)?;
-            minijinja_contrib::pycompat::unknown_method_callback(state, value, method, arguments)
-        });
-        environment.add_filter("fromjson", from_json);
-        let plain = Arc::new(environment.clone());
-        for name in CHECKED_FILTERS.split(' ') {
-            let plain = plain.clone();
-            environment.add_filter(name, move |arguments: Rest<ValueOrKwargs>| {
-                let arguments = Vec::from_iter(arguments.iter().map(|it| Value::clone(it)));
-                arguments.iter().try_for_each(check_argument)?;
-                plain.empty_state().apply_filter(name, &arguments)
-            });
-        }
-        environment.set_formatter(|out, state, value| {
-            check_parts(value).and_then(|()| escape_formatter(out, state, value))
-        });
+    /// Checks the syntax.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        self.compile().map(drop)
+    }
+
+    fn compile(&self) -> Result<CodeGenerator<'_>, Failure> {
         let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
-        environment.set_syntax(syntax.expect("the delimiters are the default ones"));
-        environment.add_template_owned(name.clone(), source).map_err(|error| {
-            let message = format!("{error}; correct the template");
-            CliError::Other { code: "template", message, exit_code: EXIT_USAGE }
-        })?;
-        Ok(Self { environment, name })
+        let syntax = syntax.expect("the delimiters are the default ones");
+        let tree = machinery::parse(&self.source, &self.name, syntax)
+            .map_err(|error| Failure::Syntax(format!("{error}; correct the template")))?;
+        let mut generator = CodeGenerator::new(&self.name, &self.source);
+        generator.compile_stmt(&tree);
+        Ok(generator)
     }
 
-    pub(super) fn render(&self, keys: &Keys, prefix: &[u8]) -> Result<String, CliError> {
-        let map = Arc::new(Map { keys: keys.clone(), missing: Mutex::default() });
-        let template = self.environment.get_template(&self.name).expect("it has been added");
+    pub(super) fn render(&self, keys: &Keys, prefix: &[u8]) -> Result<String, Failure> {
+        let (mut main, mut blocks) = self.compile()?.finish();
+        operators::rewrite(&mut main);
+        blocks.values_mut().for_each(operators::rewrite);
+
+        let mut keys = keys.clone();
+        Arc::make_mut(&mut keys).retain(|name, value| !is_folder_key(name, value));
+        let map = Arc::new(Map { keys, missing: Mutex::default() });
         let context = context! { keys => Value::from_dyn_object(map.clone()) };
-        template.render(context).map_err(|error| {
-            let missing = map.missing.lock().ok().and_then(|name| name.clone());
-            match missing.filter(|_| error.kind() == ErrorKind::UndefinedError) {
-                Some(name) => {
-                    let key = escape(&[prefix, &name].concat());
-                    let message = format!(
-                        "{error}, and there is no key {key}; set it, or use the filter default"
-                    );
-                    CliError::reworded(&raft_kv_client::Error::NotFound.into(), message)
-                }
-                None => {
-                    let message = format!("{error}; correct the keys or the template");
-                    CliError::Other { code: "template", message, exit_code: EXIT_OTHER }
-                }
-            }
+        let environment = environment();
+        let mut text = String::new();
+        let mut output = machinery::make_string_output(&mut text);
+        let result =
+            machinery::eval(&environment, &main, context, &blocks, &mut output, AutoEscape::None);
+        let Err(error) = result else { return Ok(text) };
+
+        let missing = map.missing.lock().ok().and_then(|name| name.clone());
+        Err(match missing.filter(|_| error.kind() == ErrorKind::UndefinedError) {
+            Some(name) => Failure::MissingKey(format!(
+                "{error}, and there is no key {}; set it, or use the filter default",
+                escape(&[prefix, &name].concat())
+            )),
+            None => Failure::Other(format!("{error}; correct the keys or the template")),
         })
     }
+}
+
+fn environment() -> Environment<'static> {
+    let mut environment = Environment::new();
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    environment.set_auto_escape_callback(|_| AutoEscape::None);
+    environment.set_unknown_method_callback(|state, value, method, arguments| {
+        // The second argument of `get` is a default, which may be missing if it is not needed.
+        arguments.iter().filter(|_| method != "get").try_for_each(check_argument)?;
+        minijinja_contrib::pycompat::unknown_method_callback(state, value, method, arguments)
+    });
+    functions::add(&mut environment, check_argument);
+    operators::add_filters(&mut environment);
+    environment.set_formatter(|out, state, value| {
+        check_parts(value).and_then(|()| escape_formatter(out, state, value))
+    });
+    environment
 }
 
 /// The variable `keys`. It converts only the values that a template uses.
@@ -137,45 +161,94 @@ fn check_parts(value: &Value) -> Result<(), Error> {
     }
 }
 
-/// Reads a list, which `apply` stores as JSON.
-fn from_json(text: &str) -> Result<Value, Error> {
-    let root = json::parse(text).ok().filter(|_| !text.trim().is_empty());
-    root.map(from_node).ok_or(Error::new(ErrorKind::InvalidOperation, "the value is not JSON"))
-}
-
-/// A number stays text if it would not be printed as it was written.
-fn from_node(node: Node) -> Value {
-    match node.kind {
-        Kind::Null => Value::from(()),
-        Kind::Literal(text) if let Ok(boolean) = text.parse::<bool>() => boolean.into(),
-        Kind::Literal(text) => {
-            let numbers = [
-                text.parse::<i128>().ok().map(Value::from),
-                text.parse::<f64>().ok().map(Value::from),
-            ];
-            let exact = numbers.into_iter().flatten().find(|number| number.to_string() == text);
-            exact.unwrap_or_else(|| text.into())
-        }
-        Kind::Text(text) => text.into(),
-        Kind::Binary(bytes) => Value::from_bytes(bytes),
-        Kind::List(elements) => Vec::from_iter(elements.into_iter().map(from_node)).into(),
-        Kind::Map(members) => {
-            let members = members.into_iter().map(|(name, node)| (name, from_node(node)));
-            BTreeMap::from_iter(members).into()
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn render(source: &str) -> Result<String, String> {
-        let values: [(&str, &[u8]); 4] =
-            [("a", b"<{{ 1 }}>"), ("list", b"[1,\"x\"]"), ("web/1", b"h:80"), ("z", b"\xff")];
+        let values: [(&str, &[u8]); 10] = [
+            ("a", b"<{{ 1 }}>"),
+            ("list", b"[1,\"x\"]"),
+            ("nine", b"9\n"),
+            ("off", b"false"),
+            ("on", b"True"),
+            ("ten", b"10"),
+            ("version", b"1.10"),
+            ("web/", b""),
+            ("web/1", b"h:80"),
+            ("z", b"\xff"),
+        ];
         let keys = Arc::new(values.map(|(name, it)| (name.into(), it.to_vec().into())).into());
-        let template = Template::new("t.html".into(), source.into()).map_err(|it| it.message())?;
-        template.render(&keys, b"app/").map_err(|error| error.message())
+        let template = Template { name: "t.html".into(), source: source.into() };
+        template.render(&keys, b"app/").map_err(|failure| CliError::from(failure).message())
+    }
+
+    fn holds(condition: &str) -> Result<bool, String> {
+        let source = format!("\n{{% if {condition} %}}yes{{% endif %}}");
+        render(&source).map(|text| text == "\nyes")
+    }
+
+    #[test]
+    fn text_is_compared_as_the_number_or_boolean_that_it_spells() {
+        for condition in [
+            "keys.ten < 50 and 9.5 <= keys.ten and keys.ten == 10 and keys.nine != 10",
+            "keys.ten > keys.nine and keys.ten > '9' and keys.version < 1.2",
+            "1 < keys.ten < 50 and 10 == keys.ten == 10",
+            "keys.ten in [1, 10] and 10 in [keys.ten] and keys.ten not in [1]",
+            "keys.ten is lt(50) and keys.ten is eq(10) and keys.ten is in([10])",
+            "keys.ten is even and keys.nine is odd and keys.ten is divisibleby(5)",
+            "[keys.nine, keys.ten] | select('>', 9) | list == ['10']",
+            "keys.on | bool and not keys.off | bool and not '' | bool",
+            "keys.off == false and keys.on == true and keys.off is false and keys.on is true",
+            "keys.on and keys.ten and keys.off != '' and keys.a != 0 and keys.ten != '010'",
+            "keys['web/1'] < 'i' and keys.a + keys.ten == keys.a ~ 10 and keys.a * 1 == keys.a",
+            "[keys.a, ''] | select | list == [keys.a]",
+        ] {
+            assert_eq!(holds(condition), Ok(true), "{condition}");
+            assert_eq!(holds(&format!("not ({condition})")), Ok(false), "{condition}");
+        }
+        let nested = "{% macro m(n) %}{{ 'a' if n < 50 }}{% endmacro %}{{ m(keys.ten) }}\
+                      {% block b %}{{ 'b' if keys.ten < 50 }}{% endblock %}\
+                      {% for n in [keys.ten, '99'] if n < 50 %}c{% endfor %}";
+        assert_eq!(render(nested).as_deref(), Ok("abc"));
+    }
+
+    #[test]
+    fn text_that_may_mean_two_things_is_an_error_with_its_line() {
+        for (condition, advice) in [
+            ("keys.off", "| bool"),
+            ("not keys.off", "| bool"),
+            ("keys.off or true", "| bool"),
+            ("keys.off and true", "| bool"),
+            ("[keys.off] | select | list", "| bool"),
+            ("[{'a': keys.off}] | rejectattr('a') | list", "| bool"),
+            ("keys.a | bool", "none of true"),
+            ("keys.a > 50", "no number"),
+            ("keys.a is odd", "not a number"),
+            ("keys.version > '1.9'", "versions"),
+            ("keys.ten + keys.nine", "| int"),
+            ("keys.ten * 2", "| int"),
+            ("[keys.ten, keys.nine] | max", "map('int')"),
+            ("keys.a is fullmatch('(')", "pattern"),
+        ] {
+            let error = holds(condition).expect_err(condition);
+            assert!(error.contains(advice) && error.contains("t.html:2"), "{condition}: {error}");
+        }
+    }
+
+    #[test]
+    fn tests_of_a_value_look_at_all_of_it() {
+        for good in ["10.0.0.7:80", "[::1]:8080"] {
+            assert_eq!(holds(&format!("'{good}' is address")), Ok(true), "{good}");
+        }
+        for bad in
+            ["10.0.0.7:80; a", "10.0.0.7:80\n", "10.0.0.256:80", "[::1]:0", "[::1%2]:1", "a:1"]
+        {
+            assert_eq!(holds(&format!("'{bad}' is address")), Ok(false), "{bad}");
+        }
+        for (value, matches) in [("ab", true), ("7", true), ("ab;", false), ("ab\n", false)] {
+            assert_eq!(holds(&format!("'{value}' is fullmatch('[a-z]+|7')")), Ok(matches));
+        }
     }
 
     #[test]
@@ -218,6 +291,10 @@ mod tests {
             "{{ ['a', keys[K]] | join(',') }}",
             "{% if keys[K] %}{% endif %}",
             "{% if keys[K] == 'on' %}{% endif %}",
+            "{{ keys[K] > 1 }}",
+            "{{ keys[K] | bool }}",
+            "{{ keys[K] is gt(1) }}",
+            "{{ keys[K] is address }}",
         ] {
             let missing = render(&use_of.replace('K', "'b'"));
             assert!(
