@@ -1,5 +1,7 @@
 //! `raft-cli apply`: shows how a prefix differs from a file of settings, asks, and writes that.
 
+mod drift;
+mod secrets;
 mod source;
 
 use super::confirmation::confirm;
@@ -8,9 +10,9 @@ use super::document::{Document, Format};
 use super::error::CliError;
 use super::history::key_as_json;
 use super::keys::list_all;
+use super::names::folder;
 use super::output::{Output, count_keys, escape, remark, size, warn};
 use super::past::respond;
-use super::values::folder;
 use clap::Args;
 use raft_kv_admin::apply::{Changed, Desired, Plan, TooLarge};
 use raft_kv_admin::history::revisions;
@@ -21,6 +23,7 @@ use raft_kv_backup::Progress;
 use raft_kv_client::{Bytes, Client, ClientError, Request, Status};
 use raft_kv_protocol::request::TxnLimits;
 use raft_kv_protocol::text::shell;
+use secrets::Secrets;
 use serde_json::json;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -111,9 +114,8 @@ pub(super) async fn run(args: ApplyArgs, client: &Client, output: &Output) -> Re
     if args.check && preview.steps() > 0 {
         let verb = if preview.steps() == 1 { "differs" } else { "differ" };
         let keys = count_keys(preview.steps());
-        return Err(CliError::conflict(format!(
-            "{keys} {verb} from the file; apply the file, or correct it with raft-cli export"
-        )));
+        let advice = drift::advice(&args.prefix, &args.source, args.format);
+        return Err(CliError::conflict(format!("{keys} {verb} from the file; {advice}")));
     } else if args.check || args.dry_run {
         return Ok(());
     }
@@ -162,8 +164,11 @@ struct Run<'a> {
 impl Run<'_> {
     /// Compares the settings with the store as it is now.
     async fn plan(&self) -> Result<(Plan, TxnLimits), CliError> {
-        let (items, revision) =
+        let (mut items, revision) =
             list_all(self.client, &self.args.prefix, None, &self.progress).await?;
+        if self.args.check {
+            drift::overlook_form(&mut items, &self.desired.values, &self.args.prefix);
+        }
         let Status { txn_limits: limits, .. } = self.client.call(Request::Status).await?;
         self.progress.erase();
         let plan = Plan::new(&self.desired, items, revision, limits).map_err(|TooLarge(key)| {
@@ -220,9 +225,10 @@ impl Run<'_> {
     fn show(&self, plan: &Plan, preview: &Preview) -> io::Result<()> {
         let ApplyArgs { dry_run, check, yes, values, .. } = *self.args;
         let summary = format!("Apply to {}: {preview}", shell::word(&self.args.prefix));
+        let secrets = Secrets::new(&self.args.prefix, &self.desired.values, plan.steps());
         let text = |step: &Step| {
             let reason = if step.skip.is_some() { "\tit has a lease" } else { "" };
-            let diff = values.diff(step.new.as_ref(), step.old.as_ref());
+            let diff = secrets.diff(step, values);
             format!("{}\t{}{reason}{diff}", step.action().name(), escape(&step.key))
         };
         let mut lines = Vec::new();

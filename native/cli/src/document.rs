@@ -3,21 +3,33 @@
 //! Each format converts between its text and a list of [`Entry`]. Whatever a format writes, it
 //! reads back unchanged, and it refuses what it could not. `docs/configuration.md` describes them
 //! for users.
+//!
+//! An update of a nested format has two steps. [`update`] decides what the file must mean, and
+//! [`editor`] or [`toml`] changes the text to that.
 
 pub(crate) mod directory;
+mod editor;
 mod entry;
 mod env;
+mod flat;
 mod foreign;
 pub(crate) mod json;
 mod lines;
+mod properties;
+mod splice;
+mod syntax;
 mod toml;
 mod tree;
+mod types;
+mod update;
 mod yaml;
 
 pub(crate) use entry::{BYTES_MAX, Document, Entry};
 pub(crate) use tree::{Kind, Node};
 
 use entry::{Unfit, twice};
+use flat::Assignment;
+use raft_kv_protocol::bytes::Bytes;
 use std::path::Path;
 
 /// An export in a format with comments starts with the first of these lines, and ends with the
@@ -29,6 +41,10 @@ const END: &str = "# End of the export.";
 /// The error for an export without its end. Even the last value that it has may be cut.
 const CUT: &str = "this export has been cut off, because it lacks its last line; export it again";
 
+/// The error for a file whose name is not known to [`Format::of`].
+pub(crate) const UNKNOWN_FORMAT: &str = "its name does not tell its format; add --format if it is \
+    json, yaml, toml, env, properties or jsonl, and otherwise convert it";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
     Json,
@@ -37,8 +53,35 @@ pub(crate) enum Format {
     Toml,
     #[value(alias = "dotenv")]
     Env,
+    Properties,
     #[value(alias = "ndjson")]
     Jsonl,
+}
+
+/// A file after an update.
+#[derive(Debug)]
+pub(crate) struct Updated {
+    pub(crate) text: String,
+    /// What it has now, in order.
+    pub(crate) entries: Vec<Entry>,
+    /// The names whose type or nesting the old file did not tell.
+    pub(crate) guessed: Vec<Bytes>,
+}
+
+/// Whether `value` is a null or an empty map, which a file replaces once there are keys below it.
+pub(crate) fn is_placeholder(value: &[u8]) -> bool {
+    value.is_empty() || value == b"{}"
+}
+
+/// Whether `stored` is the list `written` with other spacing, which no file can keep.
+pub(crate) fn is_same_list(stored: &[u8], written: &[u8]) -> bool {
+    let list = str::from_utf8(stored).ok().and_then(json::list);
+    list.is_some_and(|list| list.to_json().as_bytes() == written)
+}
+
+/// The line break that the first line of `text` has.
+fn line_break(text: &str) -> &'static str {
+    if text[..splice::line_end(text, 0)].ends_with('\r') { "\r\n" } else { "\n" }
 }
 
 impl Format {
@@ -50,13 +93,21 @@ impl Format {
     }
 
     fn has_comments(self) -> bool {
-        matches!(self, Self::Yaml | Self::Toml | Self::Env)
+        matches!(self, Self::Yaml | Self::Toml | Self::Env | Self::Properties)
+    }
+
+    fn is_nested(self) -> bool {
+        matches!(self, Self::Json | Self::Yaml | Self::Toml)
     }
 
     /// Reads the settings for `prefix`. An error says where the text is wrong, and what to do.
     pub(crate) fn read(self, text: &str, prefix: &[u8]) -> Result<Document, String> {
         // An editor on Windows must not change the values that have several lines.
-        let text = &text.replace("\r\n", "\n");
+        let text = if self.is_nested() { &text.replace("\r\n", "\n") } else { text };
+        let flat = |assignments: Vec<Assignment>| {
+            let entries = assignments.into_iter().map(|it| it.entry).collect();
+            Document { entries, ..Document::default() }
+        };
         let mut document = match self {
             Self::Json => {
                 let root = json::parse(text)?;
@@ -64,7 +115,8 @@ impl Format {
             }
             Self::Yaml => tree::flatten(yaml::parse(text)?, text)?,
             Self::Toml => tree::flatten(toml::parse(text)?, text)?,
-            Self::Env => env::read(text)?,
+            Self::Env => flat(env::read(text)?),
+            Self::Properties => flat(properties::read(text)?),
             Self::Jsonl => lines::read(text, prefix)?,
         };
         document.entries.sort_by(|one, other| one.name.cmp(&other.name));
@@ -89,10 +141,81 @@ impl Format {
             Self::Yaml => yaml::write(entries),
             Self::Toml => toml::write(entries),
             Self::Env => env::write(entries),
+            Self::Properties => properties::write(entries),
             Self::Jsonl => Ok(lines::write(entries)),
         };
         let text = text.map_err(|unfit: Unfit| unfit.describe("this format", prefix))?;
         Ok(if self.has_comments() { format!("{START}\n{text}{END}\n") } else { text })
+    }
+
+    /// Whether [`Format::write`] has to guess the type of `entry`, or the nesting of its name.
+    pub(crate) fn must_guess(self, entry: &Entry) -> bool {
+        self.is_nested() && types::is_ambiguous(self, &entry.name, &entry.value)
+    }
+
+    /// Changes `text`, which has the `old` entries, so that it has the `stored` ones. Both are in
+    /// order.
+    pub(crate) fn update(
+        self,
+        text: &str,
+        old: &[Entry],
+        stored: &[Entry],
+        prefix: &[u8],
+    ) -> Result<Updated, String> {
+        let line_break = line_break(text);
+        // New keys belong between the marks of an export.
+        let marks = [START, END].map(|mark| format!("{mark}{line_break}"));
+        let inner = text.strip_prefix(&marks[0]).and_then(|rest| rest.strip_suffix(&marks[1]));
+        let body = inner.unwrap_or(text);
+        let unfit = |unfit: Unfit| {
+            format!("{}; change or delete that key", unfit.cause("this file", prefix))
+        };
+        let flat = |text| Updated { text, entries: stored.to_vec(), guessed: Vec::new() };
+        let mut updated = match self {
+            Self::Env => flat(env::edit(body, &env::read(body)?, stored).map_err(unfit)?),
+            Self::Properties => {
+                flat(properties::edit(body, &properties::read(body)?, stored).map_err(unfit)?)
+            }
+            Self::Jsonl => flat(lines::write(stored)),
+            Self::Json | Self::Yaml | Self::Toml => {
+                let body = body.replace("\r\n", "\n");
+                let root = self.parse_for_update(&body, prefix)?;
+                let (new, guessed) = update::tree(self, &root, old, stored).map_err(unfit)?;
+                let text = match self {
+                    Self::Json => json::edit(&body, new.clone())?,
+                    Self::Toml => toml::edit(&body, &root, &new)?,
+                    _ if body.is_empty() || body.ends_with('\n') => yaml::edit(&body, new.clone())?,
+                    _ => yaml::edit(&(body + "\n"), new.clone())?,
+                };
+                let mut entries = tree::flatten(new, &text)?.entries;
+                entries.sort_by(|one, other| one.name.cmp(&other.name));
+                Updated { text: text.replace('\n', line_break), entries, guessed }
+            }
+        };
+        if inner.is_some() {
+            updated.text = format!("{}{}{}", marks[0], updated.text, marks[1]);
+        }
+        // A layout that the editors do not know must never cost a user the file.
+        if !self.read(&updated.text, prefix).is_ok_and(|read| read.entries == updated.entries) {
+            return Err("its layout does not allow this change; edit it by hand, with the \
+                        differences that raft-cli apply --prune --check shows"
+                .to_owned());
+        }
+        Ok(updated)
+    }
+
+    fn parse_for_update(self, text: &str, prefix: &[u8]) -> Result<Node, String> {
+        match self {
+            Self::Yaml => yaml::parse(text),
+            Self::Toml => toml::parse(text),
+            _ => {
+                match json::parse(text)? {
+                    root if foreign::read(&root, text, prefix).is_none() => Ok(root),
+                    _ => Err("it is an export of Consul or etcdctl; export the keys to a new file"
+                        .into()),
+                }
+            }
+        }
     }
 }
 

@@ -32,6 +32,20 @@ pub(super) fn selects_code(variable: &str) -> bool {
         || variable.starts_with("DYLD_")
 }
 
+/// Whether `sh` or Bash may run a part of `value` once a script has assigned it to `variable`,
+/// whatever quotes it had.
+pub(super) fn is_evaluated_by_shell(variable: &str, value: &str) -> bool {
+    match variable {
+        // These hold arithmetic, in which `a[$(command)]` runs, also through another variable.
+        "BASHPID" | "HISTCMD" | "LINENO" | "MAILCHECK" | "OPTIND" | "RANDOM" | "SECONDS"
+        | "SRANDOM" => !value.bytes().all(|byte| byte.is_ascii_digit()),
+        // These are expanded again when they are used.
+        "ENV" | "MAILPATH" | "PS0" | "PS1" | "PS2" | "PS4" => value.contains(['$', '`', '\\']),
+        "PROMPT_COMMAND" | "BASH_ALIASES" | "BASH_CMDS" => true,
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

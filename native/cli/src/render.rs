@@ -1,6 +1,6 @@
 //! `raft-cli render`: keeps files equal to the keys under a prefix, and reloads their service.
 
-mod file;
+pub(super) mod file;
 mod template;
 
 use super::child::{self, Signals, killed_by};

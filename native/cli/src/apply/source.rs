@@ -1,6 +1,6 @@
 //! Reads the file, the directory or the standard input of `apply`.
 
-use crate::document::{BYTES_MAX, Document, Format, directory};
+use crate::document::{BYTES_MAX, Document, Format, UNKNOWN_FORMAT, directory};
 use crate::error::CliError;
 use crate::output::{count_keys, warn};
 use crate::values::{read_file, read_text};
@@ -20,10 +20,7 @@ pub(super) fn read(
             Err("it is a directory, whose files become values as they are; remove --format".into())
         }
         _ if path.is_dir() => directory::read(path, progress),
-        None if path.exists() => {
-            Err("its name does not tell its format; add --format json, yaml, toml, env or jsonl"
-                .into())
-        }
+        None if path.exists() => Err(UNKNOWN_FORMAT.into()),
         format => format.unwrap_or(Format::Json).read(&read_file(path, BYTES_MAX)?, prefix),
     };
     progress.erase();

@@ -7,6 +7,12 @@ use std::fmt::Display;
 /// The limit on a file, and on the names and values that it stands for.
 pub(crate) const BYTES_MAX: usize = 1 << 30;
 
+/// How much aliases, variables or repeated names may add to `text`. Each of them could otherwise
+/// turn a few lines into any size.
+pub(super) fn expansion_bytes_max(text: &str) -> usize {
+    (32 * text.len()).clamp(64 << 20, BYTES_MAX)
+}
+
 /// A key and its value.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
@@ -15,6 +21,12 @@ pub(crate) struct Entry {
     pub(crate) value: Bytes,
     /// Where the text has it.
     pub(super) offset: usize,
+}
+
+impl PartialEq for Entry {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name && self.value == other.value
+    }
 }
 
 /// The settings in a file.
@@ -71,11 +83,15 @@ impl Entry {
 
 impl Unfit {
     pub(super) fn describe(&self, container: &str, prefix: &[u8]) -> String {
-        let (key, reason) = (escape::key(&[prefix, &self.name].concat()), self.reason);
         format!(
-            "{container} cannot hold the key {key}, because {reason}; use --format jsonl, which \
-             holds any key and value"
+            "{}; use --format jsonl, which holds any key and value",
+            self.cause(container, prefix)
         )
+    }
+
+    pub(super) fn cause(&self, container: &str, prefix: &[u8]) -> String {
+        let key = escape::key(&[prefix, &self.name].concat());
+        format!("{container} cannot hold the key {key}, because {}", self.reason)
     }
 }
 

@@ -1,6 +1,9 @@
 //! JSON. The parser keeps the text of numbers, and permits comments and trailing commas.
 
+use super::Format;
+use super::editor::Editor;
 use super::entry::{Entry, Unfit, malformed};
+use super::syntax::{Element, Form, Member, Name, Syntax};
 use super::tree::{self, DEPTH_MAX, Kind, Node};
 use jsonc_parser::ast::Value;
 use jsonc_parser::common::Ranged as _;
@@ -19,10 +22,17 @@ const OPTIONS: ParseOptions = ParseOptions {
     allow_extended_string_escapes: false,
 };
 
+/// How deep a list from the store may be for an update. The parsers of all formats take that.
+const LIST_DEPTH_MAX: usize = 48;
+
 pub(crate) fn parse(text: &str) -> Result<Node, String> {
+    Ok(parse_value(text)?.map_or(Kind::Null.into(), convert))
+}
+
+fn parse_value(text: &str) -> Result<Option<Value<'_>>, String> {
     let parsed = parse_to_ast(text, &CollectOptions::default(), &OPTIONS)
         .map_err(|error| malformed("JSON", text, error.range().start, error.kind()))?;
-    Ok(parsed.value.map_or(Kind::Null.into(), convert))
+    Ok(parsed.value)
 }
 
 fn convert(value: Value<'_>) -> Node {
@@ -40,17 +50,59 @@ fn convert(value: Value<'_>) -> Node {
             })))
         }
     };
-    Node { kind, offset }
+    Node { offset, ..kind.into() }
+}
+
+/// Changes `text` so that it has the tree `root`.
+pub(super) fn edit(text: &str, root: Node) -> Result<String, String> {
+    let Some(value) = parse_value(text)? else {
+        let line_break = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+        return edit(&format!("{text}{line_break}{{}}\n"), root);
+    };
+    let mut editor = Editor::new(Format::Json, text);
+    editor.edit_document(&syntax(value), root);
+    Ok(editor.finish())
+}
+
+fn syntax(value: Value<'_>) -> Syntax {
+    let span = value.start()..value.end();
+    let form = match value {
+        Value::Array(array) => {
+            let element = |it: Value<'_>| Element { start: it.start(), value: syntax(it) };
+            Form::List(array.elements.into_iter().map(element).collect())
+        }
+        Value::Object(object) => {
+            let mut members = Vec::new();
+            for property in object.properties {
+                let start = property.start();
+                let name = Name::Own(property.name.into_string());
+                members.push(Member { name, start, value: syntax(property.value) });
+            }
+            Form::Map(members)
+        }
+        scalar => Form::Scalar(convert(scalar)),
+    };
+    let start = span.start;
+    Syntax { form, offset: start, head: start, span, is_block: false, anchor: None, tag: None }
+}
+
+pub(super) fn quote(text: &str) -> String {
+    serde_json::to_string(text).expect("a string is JSON")
+}
+
+/// The list that `value` has, however it is spaced.
+pub(super) fn list(value: &str) -> Option<Node> {
+    if !value.trim_start().starts_with('[') {
+        return None;
+    }
+    let node = parse(value).ok()?;
+    if node.depth() <= LIST_DEPTH_MAX && node.check_names("").is_ok() { Some(node) } else { None }
 }
 
 /// The list or the empty map that is stored as exactly `value`, if there is one.
 pub(super) fn structure(value: &str) -> Option<Node> {
-    if !(value.starts_with('[') || value == "{}") {
-        return None;
-    }
-    let (node, mut stored) = (parse(value).ok()?, String::new());
-    node.write_json(&mut stored, None).ok()?;
-    (stored == value && node.depth() <= DEPTH_MAX && node.check_names("").is_ok()).then_some(node)
+    let node = if value == "{}" { Kind::Map(Vec::new()).into() } else { list(value)? };
+    if node.depth() <= DEPTH_MAX && node.to_json() == value { Some(node) } else { None }
 }
 
 pub(super) fn write(entries: &[Entry]) -> Result<String, Unfit> {

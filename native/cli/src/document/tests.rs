@@ -1,4 +1,4 @@
-use super::Format::{Env, Json, Jsonl, Toml, Yaml};
+use super::Format::{Env, Json, Jsonl, Properties, Toml, Yaml};
 use super::*;
 use raft_kv_backup::Progress;
 use raft_kv_protocol::text::display;
@@ -25,16 +25,86 @@ fn values_stay_as_they_were_written() {
         (Json, r#"{"a": "007", "b": 1.10, "c": "no", "d": 12345678901234567890}"#),
         (Yaml, "a: 007\nb: 1.10\nc: no\nd: 12345678901234567890"),
         (Toml, "a = '007'\nb = 1.10\nc = 'no'\nd = 12345678901234567890"),
+        (Properties, "a=007\nb:1.10\nc no\nd = 1234567890\\\n  1234567890\\"),
         (Env, "a=007\nb=1.10\nexport c = no # or yes\nd=\"12345678901234567890\""),
     ] {
         assert_eq!(read(format, text), expected, "{format:?}");
         assert_eq!(read(format, &text.replace('\n', "\r\n")), expected, "{format:?}");
     }
     assert_eq!(read(Toml, "a = 1_000\nb = 2027-03-01"), ["a=1_000", "b=2027-03-01"]);
-    assert_eq!(
-        read(Env, "a=#fff\nb=\\\\host\\new\nc='$x\\n'\nd=\"${x}\\n\"\ne= # none\nf=it's so"),
-        ["a=#fff", "b=\\\\host\\new", "c=$x\\n", "d=${x}\n", "e=", "f=it's so"]
-    );
+}
+
+#[test]
+fn env_is_read_as_compose_reads_it() {
+    for (line, value) in [
+        ("A=$$2y$$05$$hash", "$2y$05$hash"),
+        (r#"A="pa$$w\$x 5$ $1""#, "pa$w$x 5$ $1"),
+        ("A=#fff", "#fff"),
+        ("A= #fff", "#fff"),
+        ("A=a\t#b #c", "a\t#b"),
+        (r"A=\\host\new", r"\\host\new"),
+        (r"A='$x\n\''", r"$x\n'"),
+        (r#"A="\`\f\0101\n\\\"""#, "\\`\x0cA\n\\\""),
+        ("A=it's so", "it's so"),
+        ("A='a\r\nb' # c\r", "a\r\nb"),
+        ("b=1\nA:${b}-$b", "1-1"),
+    ] {
+        assert_eq!(Env.read(line, b"").unwrap().entries[0], Entry::new("A", value), "{line}");
+    }
+}
+
+#[test]
+fn env_line_that_compose_might_read_otherwise_is_refused() {
+    let doubled = (1..60).map(|n| format!("k{n}=$k{0}$k{0}\n", n - 1));
+    let bomb = "k0=x\n".to_owned() + &String::from_iter(doubled);
+    for (text, cause) in [
+        ("A=pa$word", "from its environment"),
+        ("b=1\nA=${b:-2}", "from its environment"),
+        ("A", "NAME=VALUE"),
+        (r#"A="\01""#, "octal"),
+        ("A='a' B=b", "after the closing quote"),
+        ("# comment\rA=1\rB=2\r", "carriage return"),
+        (&bomb, "far larger"),
+    ] {
+        assert!(error(Env, text).contains(cause), "{}", error(Env, text));
+    }
+}
+
+#[test]
+fn properties_are_read_as_java_reads_them() {
+    let text = "# C:\\users\ndir=C:\\\\data\ngreeting=Gr\\u00fcße\nroom\\ 1=hall #2\n";
+    assert_eq!(read(Properties, text), ["dir=C:\\data", "greeting=Grüße", "room 1=hall #2"]);
+    assert!(error(Properties, "a=1\nb=C:\\users\n").starts_with("line 2,"));
+}
+
+#[test]
+fn yaml_of_compose_is_read() {
+    let text = "a:\n  test: [\n    \"CMD\",\n  ]\n  ports: !reset []\n  dns: !override [x]\n";
+    assert_eq!(read(Yaml, text), [r#"a/dns=["x"]"#, "a/ports=[]", r#"a/test=["CMD"]"#]);
+}
+
+#[test]
+fn errors_repeat_no_value() {
+    for (format, text) in [
+        (Yaml, "a: !7hidden"),
+        (Yaml, "a: *7hidden"),
+        (Json, r#"{"a": 7hidden}"#),
+        (Toml, "a = 7hidden"),
+        (Env, "a=$hidden"),
+        (Properties, "a=\\uhidden"),
+        (Jsonl, r#"{"name": "a", "value": 777}"#),
+        (Jsonl, r#""hidden""#),
+    ] {
+        let error = error(format, text);
+        assert!(!error.contains("hidden") && !error.contains("777"), "{error}");
+    }
+}
+
+#[test]
+fn long_name_is_not_copied_into_thousands_of_keys() {
+    let members = Vec::from_iter((0..5_000).map(|n| format!("\"k{n}\": 1"))).join(",");
+    let text = format!("{{\"{}\": {{{members}}}}}", "x".repeat(100_000));
+    assert!(error(Json, &text).contains("far larger than the file"));
 }
 
 #[test]
@@ -84,7 +154,7 @@ fn yaml_expands_aliases_within_a_limit_and_drops_nothing_in_silence() {
     let bomb = "k0: &k0 x\n".to_owned() + &String::from_iter(doubled);
     for (text, cause) in [
         (&*bomb, "aliases make the file"),
-        ("a: !vault x", "the tag !vault"),
+        ("a: !vault x", "this tag"),
         ("a: {{ x }}", "in quotes"),
         (&("- ".repeat(200) + "x"), "too deeply"),
     ] {
@@ -107,7 +177,7 @@ fn exports_of_other_programs_keep_their_bytes_and_leave_out_leased_keys() {
 #[test]
 fn export_that_is_cut_anywhere_is_malformed_doubted_or_empty() {
     let entries = ["a", "b", "c"].map(|name| Entry::new(name, "12"));
-    for format in [Json, Yaml, Toml, Env, Jsonl] {
+    for format in [Json, Yaml, Toml, Env, Properties, Jsonl] {
         let text = format.write(&entries, b"").unwrap();
         assert_eq!(format.read(&text, b"").unwrap().doubt, None);
         for end in 0..text.trim_end().len() {
@@ -126,18 +196,34 @@ fn export_without_its_end_and_a_list_of_keys_are_not_taken_for_values() {
 }
 
 #[test]
-fn env_has_no_line_that_is_misread_or_run() {
-    assert!(error(Env, "# comment\rA=1\rB=2\r").contains("carriage return"));
-    assert_eq!(read(Env, "A: b\n"), ["A=b"]);
-    let text = Env.write(&["1x", "a.b", "c"].map(|name| Entry::new(name, "1")), b"").unwrap();
-    assert!(text.contains("\nexport 1x=1\nexport a.b=1\nc=1\n"), "{text}");
+fn env_export_means_the_same_to_compose_and_a_shell_and_runs_nothing() {
+    let write = |name: &str, value: &str| Env.write(&[Entry::new(name, value)], b"");
+    for (name, value, line) in [
+        ("1x", "1", "export 1x=1"),
+        ("a.b", "1", "export a.b=1"),
+        ("a", "`x`\r\n\\n", "a='`x`\r\n\\n'"),
+        ("a", "it's $5\\", r#"a="it's \$5\\""#),
+        ("SECONDS", "30", "SECONDS=30"),
+        ("ENV", "production", "ENV=production"),
+    ] {
+        assert_eq!(write(name, value).unwrap(), format!("{START}\n{line}\n{END}\n"));
+    }
+    for (name, value) in [("PATH", "/x"), ("OPTIND", "a"), ("PS4", "$(x)"), ("a", "it's `x`")] {
+        assert!(write(name, value).unwrap_err().contains(name));
+    }
 }
 
 #[test]
-fn annotations_of_kubernetes_keep_their_names_and_stay_strings() {
-    let text = "grafana.ini:\n  debug: true\npodAnnotations:\n  prometheus.io/scrape: \"true\"\n";
+fn export_guesses_no_type_from_a_name_and_knows_when_it_guesses() {
+    let text = "appLabels:\n  enabled: false\n  labels:\n    - team\n";
     let written = Yaml.write(&Yaml.read(text, b"").unwrap().entries, b"").unwrap();
     assert!(written.contains(text), "{written}");
+    for value in ["", "no", "5432", "0644", "2027-03-01", "[]"] {
+        assert!(Yaml.must_guess(&Entry::new("a", value)), "{value}");
+        assert!(!Env.must_guess(&Entry::new("a", value)), "{value}");
+    }
+    assert!(Json.must_guess(&Entry::new("dependencies/@angular/core", "^1")));
+    assert!(!Yaml.must_guess(&Entry::new("db/host.name", "10.0.0.1")));
 }
 
 #[test]
@@ -183,7 +269,7 @@ fn whatever_is_written_is_read_back_and_only_json_lines_take_everything() {
         START,
         END,
     ];
-    let (mut random, mut written) = (Pcg32::seed_from_u64(1), [0; 6]);
+    let (mut random, mut written) = (Pcg32::seed_from_u64(1), [0; 7]);
     let progress = Progress::new(false);
     for round in 0..3_000 {
         let mut below = |bound: usize| random.next_u32() as usize % bound;
@@ -194,7 +280,7 @@ fn whatever_is_written_is_read_back_and_only_json_lines_take_everything() {
         let range = [2, 6, pieces.len()][round % 3];
         let map = BTreeMap::from_iter((0..round % 7).map(|_| (word(range), word(pieces.len()))));
         let entries = Vec::from_iter(map.into_iter().map(|(name, value)| Entry::new(name, value)));
-        for (index, format) in [Json, Yaml, Toml, Env, Jsonl].into_iter().enumerate() {
+        for (index, format) in [Json, Yaml, Toml, Env, Jsonl, Properties].into_iter().enumerate() {
             let Ok(text) = format.write(&entries, b"") else { continue };
             let document = format.read(&text, b"").unwrap_or_else(|it| panic!("{it}\n{text}"));
             assert_eq!(
@@ -209,7 +295,7 @@ fn whatever_is_written_is_read_back_and_only_json_lines_take_everything() {
             let mut found = directory::read(dir.path(), &progress).unwrap().entries;
             found.sort_by(|one, other| one.name.cmp(&other.name));
             assert_eq!(pairs(&found), pairs(&entries));
-            written[5] += 10;
+            written[6] += 10;
         }
     }
     assert!(written.iter().all(|count| *count > 500) && written[4] == 3_000, "{written:?}");

@@ -1,8 +1,13 @@
 //! TOML. A number or a date is taken from the text, so that it stays as it was written.
 
+mod edit;
+
+pub(super) use edit::edit;
+
 use super::entry::{Entry, Unfit, malformed, twice};
 use super::json;
-use super::tree::{self, Kind, Node};
+use super::tree::{self, Kind, Node, Quotes};
+use super::types::Type;
 use ::toml::Spanned;
 use ::toml::de::{DeTable, DeValue};
 use toml_writer::{ToTomlKey as _, ToTomlValue as _};
@@ -41,13 +46,30 @@ fn convert_table(table: DeTable<'_>, text: &str) -> Kind {
 
 fn convert(value: Spanned<DeValue<'_>>, text: &str) -> Node {
     let span = value.span();
-    let kind = match value.into_inner() {
-        DeValue::String(string) => Kind::Text(string.into_owned()),
-        DeValue::Array(list) => Kind::List(list.into_iter().map(|it| convert(it, text)).collect()),
-        DeValue::Table(table) => convert_table(table, text),
-        _ => Kind::bare(text.get(span.clone()).unwrap_or_default()),
+    let node = match value.into_inner() {
+        DeValue::String(string) => Kind::Text(string.into_owned()).into(),
+        DeValue::Array(list) => {
+            Kind::List(list.into_iter().map(|it| convert(it, text)).collect()).into()
+        }
+        DeValue::Table(table) => convert_table(table, text).into(),
+        _ => {
+            let kind = Kind::bare(text.get(span.clone()).unwrap_or_default());
+            Node { quotes: Quotes::None, ..kind.into() }
+        }
     };
-    Node { kind, offset: span.start }
+    Node { offset: span.start, ..node }
+}
+
+/// The type of `text` as a value, unless it is none, a string, a list or a table.
+pub(super) fn type_of(text: &str) -> Option<Type> {
+    if text.starts_with(['[', '{', '"', '\'']) || text.trim() != text {
+        return None;
+    }
+    match text.parse().ok()? {
+        toml_edit::Value::Boolean(_) => Some(Type::Boolean),
+        toml_edit::Value::Datetime(_) => Some(Type::Time),
+        _ => Some(Type::Number),
+    }
 }
 
 pub(super) fn write(entries: &[Entry]) -> Result<String, Unfit> {
@@ -63,12 +85,13 @@ pub(super) fn write(entries: &[Entry]) -> Result<String, Unfit> {
 }
 
 /// Returns `None` if TOML cannot hold all that the node has.
-fn inline(node: &Node) -> Option<String> {
+pub(super) fn inline(node: &Node) -> Option<String> {
     Some(match &node.kind {
         Kind::Null | Kind::Binary(_) => return None,
+        Kind::Text(text) if node.quotes == Quotes::None => text.clone(),
         Kind::Text(text) => text.to_toml_value(),
-        Kind::Literal(text) if text.contains(['.', 'e', 'E']) => text.clone(),
-        Kind::Literal(integer) => integer.parse::<i64>().ok().map(|_| integer.clone())?,
+        // A number may be too large.
+        Kind::Literal(text) => type_of(text).map(|_| text.clone())?,
         Kind::List(elements) => {
             format!("[{}]", elements.iter().map(inline).collect::<Option<Vec<_>>>()?.join(", "))
         }

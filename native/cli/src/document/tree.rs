@@ -3,7 +3,8 @@
 //! A list is one value, in compact JSON. If its elements were keys of their own, a list that has
 //! become shorter would keep its old tail in the store.
 
-use super::entry::{BYTES_MAX, Document, Entry, Unfit, at, twice};
+use super::entry::{BYTES_MAX, Document, Entry, Unfit, at, expansion_bytes_max, twice};
+use super::json::quote;
 use serde::de::IgnoredAny;
 use std::collections::HashMap;
 
@@ -15,6 +16,19 @@ pub(crate) struct Node {
     pub(crate) kind: Kind,
     /// Where the text has the node or, in a map, its name.
     pub(super) offset: usize,
+    pub(super) quotes: Quotes,
+    /// Whether its name in a map of YAML has no quotes, and so may be a number or a boolean.
+    pub(super) has_bare_name: bool,
+}
+
+/// How a [`Kind::Text`] is written. Without quotes, `no` and `0644` are no strings to most readers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Quotes {
+    /// In whatever way makes it a string.
+    Any,
+    None,
+    Single,
+    Double,
 }
 
 #[derive(Clone, Debug)]
@@ -42,7 +56,7 @@ impl Kind {
 
 impl From<Kind> for Node {
     fn from(kind: Kind) -> Self {
-        Self { kind, offset: 0 }
+        Self { kind, offset: 0, quotes: Quotes::Any, has_bare_name: false }
     }
 }
 
@@ -57,10 +71,24 @@ impl Node {
         elements.iter().chain(members.iter().map(|(_, node)| node))
     }
 
+    /// The members of a map. Other nodes have none.
+    pub(super) fn members(&self) -> &[(String, Self)] {
+        if let Kind::Map(members) = &self.kind { members } else { &[] }
+    }
+
+    pub(super) fn into_members(self) -> Vec<(String, Self)> {
+        if let Kind::Map(members) = self.kind { members } else { Vec::new() }
+    }
+
     /// The member of a map with this name.
     pub(super) fn get(&self, name: &str) -> Option<&Self> {
-        let Kind::Map(members) = &self.kind else { return None };
-        members.iter().find(|(own, _)| own == name).map(|(_, node)| node)
+        self.members().iter().find(|(own, _)| own == name).map(|(_, node)| node)
+    }
+
+    /// The `name` that this member has, as a scalar.
+    pub(super) fn name(&self, name: &str) -> Self {
+        let quotes = if self.has_bare_name { Quotes::None } else { Quotes::Any };
+        Self { quotes, ..Kind::Text(name.to_owned()).into() }
     }
 
     pub(super) fn is_folder(&self) -> bool {
@@ -84,10 +112,16 @@ impl Node {
         self.children().try_for_each(|child| child.check_names(text))
     }
 
+    /// The compact JSON of a node that has no binary value.
+    pub(super) fn to_json(&self) -> String {
+        let mut json = String::new();
+        self.write_json(&mut json, None).expect("only a key of its own can be binary");
+        json
+    }
+
     /// Appends the node as JSON: compact, or else in lines that are indented from this `level`.
     /// Fails with a node that JSON cannot hold.
     pub(super) fn write_json(&self, out: &mut String, level: Option<usize>) -> Result<(), &Self> {
-        let quote = |text: &str| serde_json::to_string(text).expect("a string is JSON");
         let (brackets, names) = match &self.kind {
             Kind::Binary(_) => return Err(self),
             Kind::List(_) => (['[', ']'], &[][..]),
@@ -127,6 +161,14 @@ impl Node {
 /// The entries of the tree that was parsed from `text`.
 pub(super) fn flatten(root: Node, text: &str) -> Result<Document, String> {
     root.check_names(text)?;
+    // This is checked before any name is built, because the names could take gigabytes.
+    if name_bytes(&root, 0) > expansion_bytes_max(text) {
+        return Err(
+            "the keys would be far larger than the file, because each repeats the names of \
+                    the maps around it; shorten those"
+                .to_owned(),
+        );
+    }
     let mut flattener = Flattener { text, entries: Vec::new(), path: String::new(), bytes: 0 };
     match root.kind {
         Kind::Null => {}
@@ -137,6 +179,16 @@ pub(super) fn flatten(root: Node, text: &str) -> Result<Document, String> {
         }
     }
     Ok(Document { entries: flattener.entries, ..Document::default() })
+}
+
+/// The size of the names of the keys in `map`, whose own name has `path_bytes`.
+fn name_bytes(map: &Node, path_bytes: usize) -> usize {
+    let mut bytes = 0;
+    for (name, node) in map.members() {
+        let own = path_bytes + name.len();
+        bytes += if node.is_folder() { name_bytes(node, own + 1) } else { own };
+    }
+    bytes
 }
 
 struct Flattener<'a> {
@@ -192,10 +244,11 @@ pub(super) fn nest(
     leaf: impl Fn(&Entry) -> Result<Kind, Unfit>,
 ) -> Result<Node, Unfit> {
     let named = entries.iter().map(|entry| Ok((entry.name_as_text()?, leaf(entry)?)));
-    Ok(group(&mut named.collect::<Result<Vec<_>, _>>()?, 1))
+    Ok(Kind::Map(group(&mut named.collect::<Result<Vec<_>, _>>()?, 1)).into())
 }
 
-fn group(mut leaves: &mut [(&str, Kind)], depth: usize) -> Node {
+/// The members of the map at this `depth` for `leaves`, which are in order.
+pub(super) fn group(mut leaves: &mut [(&str, Kind)], depth: usize) -> Vec<(String, Node)> {
     let mut members = Vec::<(String, Node)>::new();
     let has_value = |members: &[(String, Node)], name: &str| {
         // A key sorts before its folder, and only names that start with it lie between them.
@@ -210,37 +263,12 @@ fn group(mut leaves: &mut [(&str, Kind)], depth: usize) -> Node {
         match folder.map(|it| &it[..it.len() - 1]).filter(|name| !has_value(&members, name)) {
             Some(name) => {
                 part.iter_mut().for_each(|(own, _)| *own = &own[name.len() + 1..]);
-                let node =
-                    if is_metadata(name, part) { metadata(part) } else { group(part, depth + 1) };
-                members.push((name.to_owned(), node));
+                members.push((name.to_owned(), Kind::Map(group(part, depth + 1)).into()));
             }
             None => members.extend(part.iter_mut().map(|(name, kind)| {
                 ((*name).to_owned(), std::mem::replace(kind, Kind::Null).into())
             })),
         }
     }
-    Kind::Map(members).into()
-}
-
-/// Whether a folder has annotations or labels of Kubernetes, such as `prometheus.io/scrape`.
-fn is_metadata(folder: &str, leaves: &[(&str, Kind)]) -> bool {
-    let folder = folder.to_ascii_lowercase();
-    let is_label = |(name, kind): &(&str, Kind)| {
-        name.split_once('/').is_none_or(|(it, rest)| it.contains('.') && !rest.contains('/'))
-            && !matches!(kind, Kind::Map(_))
-    };
-    ["annotations", "labels", "selector"].iter().any(|end| folder.ends_with(end))
-        && leaves.iter().all(is_label)
-}
-
-/// Their names keep the slash, and Kubernetes accepts only strings as their values.
-fn metadata(leaves: &mut [(&str, Kind)]) -> Node {
-    let members = leaves.iter_mut().map(|(name, kind)| {
-        let kind = match std::mem::replace(kind, Kind::Null) {
-            Kind::Literal(text) => Kind::Text(text),
-            kind => kind,
-        };
-        ((*name).to_owned(), kind.into())
-    });
-    Kind::Map(members.collect()).into()
+    members
 }

@@ -109,18 +109,18 @@ fn create_mark(path: &Path) -> io::Result<()> {
 }
 
 /// A complete new file beside the one that it is to replace.
-pub(super) struct Staged {
+pub(crate) struct Staged {
     temporary: TempPath,
     target: PathBuf,
     replaces: bool,
 }
 
 /// A new file in its place. Dropping it puts back what was there.
-pub(super) struct Installed(Option<PathBuf>);
+pub(crate) struct Installed(Option<PathBuf>);
 
 impl Staged {
     /// Writes `content` beside `path`, with that file's mode and owner, unless it has that content.
-    pub(super) fn unless_equal(path: &Path, content: &[u8]) -> io::Result<Option<Self>> {
+    pub(crate) fn unless_equal(path: &Path, content: &[u8]) -> io::Result<Option<Self>> {
         let target = resolve(path)?;
         let old = match fs::metadata(&target) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -147,7 +147,7 @@ impl Staged {
         &self.temporary
     }
 
-    pub(super) fn install(self) -> io::Result<Installed> {
+    pub(crate) fn install(self) -> io::Result<Installed> {
         let Self { temporary, target, replaces } = self;
         if replaces {
             let _ = fs::remove_file(backup_of(&target));
@@ -170,7 +170,7 @@ fn copy_owner_and_mode(old: &fs::Metadata, file: &File) -> io::Result<()> {
 }
 
 impl Installed {
-    pub(super) fn keep(mut self) {
+    pub(crate) fn keep(mut self) {
         for path in self.0.take().into_iter().flat_map(|it| [backup_of(&it), first_mark_of(&it)]) {
             let _ = fs::remove_file(path);
         }

@@ -1,0 +1,130 @@
+//! Changes a text in TOML so that it has a new tree. `toml_edit` keeps all that is not touched.
+
+use super::inline;
+use crate::document::tree::{Kind, Node};
+use std::collections::{HashMap, HashSet};
+use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, Value};
+
+/// `old` is the tree of `text`.
+pub(in crate::document) fn edit(text: &str, old: &Node, new: &Node) -> Result<String, String> {
+    let mut document = text.parse::<DocumentMut>().map_err(|error| error.message().to_owned())?;
+    edit_table(document.as_item_mut(), old, new, false);
+    Ok(document.to_string())
+}
+
+fn edit_item(item: &mut Item, old: &Node, new: &Node, is_in_list: bool) {
+    match (&old.kind, &new.kind) {
+        // A list is stored as one text, so within it the order of a table's members matters.
+        (Kind::Map(before), Kind::Map(now))
+            if is_in_list && !before.iter().map(|it| &it.0).eq(now.iter().map(|it| &it.0)) =>
+        {
+            replace(item, new);
+        }
+        // A table without members may be implied only by them, and would vanish.
+        (Kind::Map(_), Kind::Map(_)) if new.is_folder() => edit_table(item, old, new, is_in_list),
+        _ if inline(old) == inline(new) && old.to_json() == new.to_json() => {}
+        (Kind::List(before), Kind::List(now)) if !now.is_empty() => edit_list(item, before, now),
+        _ => replace(item, new),
+    }
+}
+
+fn edit_table(item: &mut Item, old: &Node, new: &Node, is_in_list: bool) {
+    let names = HashSet::<&str>::from_iter(new.members().iter().map(|(name, _)| &**name));
+    let before = old.members().iter().map(|(name, node)| (&**name, node));
+    let before = HashMap::<&str, &Node>::from_iter(before);
+    let has_header = item.as_table().is_some_and(|table| !table.is_dotted());
+    let count = item.as_table_like().map(|table| table.len());
+    match item {
+        Item::Table(table) => table.retain(|name, _| names.contains(name)),
+        Item::Value(Value::InlineTable(table)) => table.retain(|name, _| names.contains(name)),
+        _ => {}
+    }
+    for (name, node) in new.members() {
+        match before.get(&**name) {
+            Some(old) => edit_item(&mut item[name], old, node, is_in_list),
+            None if has_header => item[name] = new_item(node),
+            None => item[name] = Item::Value(value(node)),
+        }
+    }
+    // The blank before the closing brace belongs to the member that was the last.
+    if let Some(table) = item.as_inline_table_mut()
+        && count != Some(table.len())
+        && !table.to_string().contains('\n')
+    {
+        table.fmt();
+    }
+}
+
+/// An element of `new` with the offset of an old one keeps its comments.
+fn edit_list(item: &mut Item, old: &[Node], new: &[Node]) {
+    let indexes = HashMap::<usize, usize>::from_iter(old.iter().map(|it| it.offset).zip(0..));
+    let is_table = |node: &Node| matches!(node.kind, Kind::Map(_));
+    if item.is_array_of_tables() && !new.iter().all(is_table) {
+        return replace(item, &Kind::List(new.to_vec()).into());
+    }
+    let mut elements = Vec::new();
+    for node in new {
+        elements.push(match indexes.get(&node.offset) {
+            Some(&index) => {
+                let mut element = match &*item {
+                    Item::ArrayOfTables(tables) => tables.get(index).cloned().map(Item::Table),
+                    list => list.get(index).cloned(),
+                };
+                let mut element = element.take().expect("the list has the elements of its node");
+                edit_item(&mut element, &old[index], node, true);
+                element
+            }
+            None => Item::Value(value(node)),
+        });
+    }
+    match item {
+        Item::Value(Value::Array(array)) => refill(array, elements),
+        _ => {
+            let tables = elements.into_iter().filter_map(|element| element.into_table().ok());
+            *item = Item::ArrayOfTables(ArrayOfTables::from_iter(tables));
+        }
+    }
+}
+
+/// Lays out the new `elements` as the old ones were: in one line, or each in its own.
+fn refill(array: &mut Array, elements: Vec<Item>) {
+    let prefix = array.iter().last().and_then(|last| last.decor().prefix()?.as_str());
+    let indent = prefix.and_then(|it| it.rsplit_once('\n')).map(|(_, it)| format!("\n{it}"));
+    array.clear();
+    for mut value in elements.into_iter().filter_map(|element| element.into_value().ok()) {
+        if let Some(indent) = &indent
+            && value.decor().prefix().is_none()
+        {
+            value.decor_mut().set_prefix(&**indent);
+        }
+        array.push_formatted(value);
+    }
+    if indent.is_none() && !array.to_string().contains('\n') {
+        array.fmt();
+    }
+}
+
+fn replace(item: &mut Item, new: &Node) {
+    let mut value = value(new);
+    if let Some(old) = item.as_value() {
+        *value.decor_mut() = old.decor().clone();
+    }
+    *item = Item::Value(value);
+}
+
+/// A map becomes a table with a header.
+fn new_item(node: &Node) -> Item {
+    if !node.is_folder() {
+        return Item::Value(value(node));
+    }
+    let mut table = Table::from_iter(node.members().iter().map(|(name, it)| (name, new_item(it))));
+    table.set_implicit(true);
+    Item::Table(table)
+}
+
+fn value(node: &Node) -> Value {
+    let text = inline(node).expect("an update has only nodes that TOML holds");
+    let mut value: Value = text.parse().expect("the text is a value");
+    value.decor_mut().clear();
+    value
+}

@@ -1,0 +1,81 @@
+//! Gives a type to a value from the store, which has none.
+
+use super::entry::{Entry, Unfit};
+use super::tree::{Kind, Node, Quotes};
+use super::{Format, json, toml, yaml};
+
+/// What a scalar without quotes can be, besides a string or a null.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Type {
+    Boolean,
+    Number,
+    Time,
+}
+
+/// The type that readers of `format` give to `text` if it has no quotes.
+pub(super) fn of_bare(format: Format, text: &str) -> Option<Type> {
+    match format {
+        Format::Yaml => yaml::type_of(text),
+        Format::Toml => toml::type_of(text),
+        _ if text == "true" || text == "false" => Some(Type::Boolean),
+        _ if matches!(Kind::bare(text), Kind::Literal(_)) => Some(Type::Number),
+        _ => None,
+    }
+}
+
+/// Whether `format` has more than one way to write this entry, with different meanings.
+pub(super) fn is_ambiguous(format: Format, name: &[u8], value: &[u8]) -> bool {
+    // `nvidia.com/gpu` and `@angular/core` may each be one name.
+    let mut folders = name.rsplit(|byte| *byte == b'/').skip(1);
+    if folders.any(|folder| folder.contains(&b'.') || folder.starts_with(b"@")) {
+        return true;
+    }
+    let Ok(value) = str::from_utf8(value) else { return false };
+    let may_be_null = value.is_empty() && format != Format::Toml;
+    may_be_null || of_bare(format, value).is_some() || json::structure(value).is_some()
+}
+
+/// The most likely node for a value of which nothing else is known.
+pub(super) fn guess(format: Format, entry: &Entry) -> Result<Kind, Unfit> {
+    if format == Format::Yaml && str::from_utf8(&entry.value).is_err() {
+        return Ok(Kind::Binary(entry.value.to_vec()));
+    }
+    let value = entry.value_as_text()?;
+    if is_exact(value) {
+        return Ok(Kind::Literal(value.to_owned()));
+    }
+    Ok(match json::structure(value) {
+        Some(node) if can_hold(format, &node) => node.kind,
+        _ => Kind::Text(value.to_owned()),
+    })
+}
+
+pub(super) fn can_hold(format: Format, node: &Node) -> bool {
+    format != Format::Toml || toml::inline(node).is_some()
+}
+
+/// Whether `value` is a boolean or a number that any reader would print in the same way. Helm, for
+/// one, takes `"false"` for true.
+fn is_exact(value: &str) -> bool {
+    let is_same = |number: f64| number.is_finite() && number.to_string() == value;
+    let is_number = value.len() <= 15 && value != "-0" && value.parse().is_ok_and(is_same);
+    is_number || value == "true" || value == "false"
+}
+
+/// The scalar for `text` that has the type and the quotes of `old`, if the text fits that type.
+pub(super) fn like(format: Format, old: &Node, text: &str) -> Option<Node> {
+    let (Kind::Text(before) | Kind::Literal(before)) = &old.kind else { return None };
+    let is_bare = old.quotes == Quotes::None || matches!(old.kind, Kind::Literal(_));
+    if is_bare && let Some(own) = of_bare(format, before) {
+        if of_bare(format, text) != Some(own) {
+            return None;
+        }
+        return Some(Node { quotes: Quotes::None, ..Kind::bare(text).into() });
+    }
+    let quotes = match old.quotes {
+        Quotes::None if yaml::is_plain_string(text) => Quotes::None,
+        Quotes::None => Quotes::Any,
+        quotes => quotes,
+    };
+    Some(Node { quotes, ..Kind::Text(text.to_owned()).into() })
+}
