@@ -7,6 +7,7 @@ use super::entry::{Entry, Unfit};
 use super::tree::{self, Kind, Node};
 use super::{Format, is_placeholder, json, types};
 use raft_kv_protocol::bytes::Bytes;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::Bound;
 
@@ -31,6 +32,7 @@ pub(super) fn tree(
     }
     let mut updater = Updater { format, kept, added, path: Vec::new(), guessed: Vec::new() };
     let members = updater.map(root.members())?;
+    updater.guessed.sort();
     Ok((Kind::Map(members).into(), updater.guessed))
 }
 
@@ -48,13 +50,21 @@ struct Updater<'a> {
 impl Updater<'_> {
     fn map(&mut self, old: &[(String, Node)]) -> Result<Members, Unfit> {
         let length = self.path.len();
-        let mut members = Vec::new();
-        for (name, node) in old {
+        // `exports` of a package has both `.` and `./cli`, and the longer name has the first choice.
+        let mut order = Vec::from_iter(0..old.len());
+        order.sort_by_key(|index| Reverse(old[*index].0.len()));
+        let mut nodes = vec![None; old.len()];
+        for index in order {
+            let (name, node) = &old[index];
             self.path.extend(name.as_bytes());
-            if let Some(new) = self.member(node)? {
-                members.push((name.clone(), Node { has_bare_name: node.has_bare_name, ..new }));
-            }
+            nodes[index] = self.member(node)?;
             self.path.truncate(length);
+        }
+        let mut members = Vec::new();
+        for ((name, old), node) in old.iter().zip(nodes) {
+            if let Some(node) = node {
+                members.push((name.clone(), Node { has_bare_name: old.has_bare_name, ..node }));
+            }
         }
         self.add_to(&mut members)?;
         Ok(members)
@@ -141,7 +151,8 @@ impl Updater<'_> {
             let kind = types::guess(self.format, entry)?;
             let folder = name.split_once('/').map(|(folder, _)| folder);
             let stays_whole = folder.is_some_and(|folder| has_slashes || taken.contains(folder));
-            if stays_whole || types::is_ambiguous(self.format, name.as_bytes(), &entry.value) {
+            // Any slash of a new key may belong to a name, as in `node_modules/left-pad/version`.
+            if folder.is_some() || types::is_ambiguous(self.format, name.as_bytes(), &entry.value) {
                 self.guessed.push(entry.name.clone());
             }
             if stays_whole {

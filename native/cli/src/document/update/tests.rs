@@ -161,6 +161,7 @@ fn keys_come_and_go_in_the_style_of_their_map() {
     let expected = "{\n\t\"b\": 2, // two\n\t\"c\": {\n\t\t\"d\": \"e\"\n\t}\n}";
     check(Json, json, &["a", "c/d=e"], expected);
     check(Json, r#"{"@a/b": "1"}"#, &["@c/d=x"], r#"{"@a/b": "1", "@c/d": "x"}"#);
+    check(Yaml, ".: {a: b}\n./c: {a: b}\n", &["./c/d=e"], ".: {a: b}\n./c: {a: b, d: e}\n");
     let expected = "b = 2\nc = \"x\"\n\n[d]\ne = \"f\"\n";
     check(Toml, "a = 1\nb = 2\n", &["a", "c=x", "d/e=f"], expected);
     check(Env, "A=1\r\nB=2", &["A", "C=3"], "B=2\r\nC=3\r\n");
