@@ -13,6 +13,7 @@ mod entry;
 mod env;
 mod flat;
 mod foreign;
+mod format;
 pub(crate) mod json;
 mod lines;
 mod properties;
@@ -25,12 +26,13 @@ mod update;
 mod yaml;
 
 pub(crate) use entry::{BYTES_MAX, Document, Entry};
+pub(crate) use format::{Format, UNKNOWN_FORMAT};
 pub(crate) use tree::{Kind, Node};
+pub(crate) use update::is_placeholder;
 
 use entry::{Unfit, twice};
 use flat::Assignment;
 use raft_kv_protocol::bytes::Bytes;
-use std::path::Path;
 
 /// An export in a format with comments starts with the first of these lines, and ends with the
 /// second. A file in such a format is valid wherever it is cut.
@@ -40,23 +42,6 @@ const END: &str = "# End of the export.";
 
 /// The error for an export without its end. Even the last value that it has may be cut.
 const CUT: &str = "this export has been cut off, because it lacks its last line; export it again";
-
-/// The error for a file whose name is not known to [`Format::of`].
-pub(crate) const UNKNOWN_FORMAT: &str = "its name does not tell its format; add --format if it is \
-    json, yaml, toml, env, properties or jsonl, and otherwise convert it";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Format {
-    Json,
-    #[value(alias = "yml")]
-    Yaml,
-    Toml,
-    #[value(alias = "dotenv")]
-    Env,
-    Properties,
-    #[value(alias = "ndjson")]
-    Jsonl,
-}
 
 /// A file after an update.
 #[derive(Debug)]
@@ -68,38 +53,13 @@ pub(crate) struct Updated {
     pub(crate) guessed: Vec<Bytes>,
 }
 
-/// Whether `value` is a null or an empty map, which a file replaces once there are keys below it.
-pub(crate) fn is_placeholder(value: &[u8]) -> bool {
-    value.is_empty() || value == b"{}"
-}
-
 /// Whether `stored` is the list `written` with other spacing, which no file can keep.
 pub(crate) fn is_same_list(stored: &[u8], written: &[u8]) -> bool {
     let list = str::from_utf8(stored).ok().and_then(json::list);
     list.is_some_and(|list| list.to_json().as_bytes() == written)
 }
 
-/// The line break that the first line of `text` has.
-fn line_break(text: &str) -> &'static str {
-    if text[..splice::line_end(text, 0)].ends_with('\r') { "\r\n" } else { "\n" }
-}
-
 impl Format {
-    /// The format that the name of a file stands for.
-    pub(crate) fn of(path: &Path) -> Option<Self> {
-        let name = path.file_name()?.to_string_lossy().to_lowercase();
-        let by_extension = clap::ValueEnum::from_str(name.rsplit_once('.')?.1, false).ok();
-        by_extension.or(name.starts_with(".env.").then_some(Self::Env))
-    }
-
-    fn has_comments(self) -> bool {
-        matches!(self, Self::Yaml | Self::Toml | Self::Env | Self::Properties)
-    }
-
-    fn is_nested(self) -> bool {
-        matches!(self, Self::Json | Self::Yaml | Self::Toml)
-    }
-
     /// Reads the settings for `prefix`. An error says where the text is wrong, and what to do.
     pub(crate) fn read(self, text: &str, prefix: &[u8]) -> Result<Document, String> {
         // An editor on Windows must not change the values that have several lines.
@@ -138,7 +98,7 @@ impl Format {
     pub(crate) fn write(self, entries: &[Entry], prefix: &[u8]) -> Result<String, String> {
         let text = match self {
             Self::Json => json::write(entries),
-            Self::Yaml => yaml::write(entries),
+            Self::Yaml => tree::nest(entries, |it| types::guess(self, it)).map(yaml::write),
             Self::Toml => toml::write(entries),
             Self::Env => env::write(entries),
             Self::Properties => properties::write(entries),
@@ -162,7 +122,7 @@ impl Format {
         stored: &[Entry],
         prefix: &[u8],
     ) -> Result<Updated, String> {
-        let line_break = line_break(text);
+        let line_break = splice::line_break(text);
         // New keys belong between the marks of an export.
         let marks = [START, END].map(|mark| format!("{mark}{line_break}"));
         let inner = text.strip_prefix(&marks[0]).and_then(|rest| rest.strip_suffix(&marks[1]));
@@ -182,10 +142,9 @@ impl Format {
                 let root = self.parse_for_update(&body, prefix)?;
                 let (new, guessed) = update::tree(self, &root, old, stored).map_err(unfit)?;
                 let text = match self {
-                    Self::Json => json::edit(&body, new.clone())?,
+                    Self::Json => editor::edit_json(&body, new.clone())?,
                     Self::Toml => toml::edit(&body, &root, &new)?,
-                    _ if body.is_empty() || body.ends_with('\n') => yaml::edit(&body, new.clone())?,
-                    _ => yaml::edit(&(body + "\n"), new.clone())?,
+                    _ => editor::edit_yaml(&body, new.clone())?,
                 };
                 let mut entries = tree::flatten(new, &text)?.entries;
                 entries.sort_by(|one, other| one.name.cmp(&other.name));

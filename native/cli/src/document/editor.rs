@@ -4,13 +4,53 @@
 //! each anchor means after the change. An alias or a merge key stays if it still gives the wanted
 //! value, and is written out otherwise. So a key changes alone, even if others share its node.
 
+use super::format::Format;
 use super::splice::{BLANKS, Splices, indentation, line_end, line_start, next_line};
 use super::syntax::{Element, Form, Member, Name, Syntax, find_sign};
-use super::tree::{Kind, Node, Quotes};
-use super::{Format, json, yaml};
+use super::tree::{Kind, Node, Quotes, quote};
+use super::{json, yaml};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-pub(super) struct Editor<'a> {
+/// Changes `text` so that it has the tree `root`.
+pub(super) fn edit_json(text: &str, root: Node) -> Result<String, String> {
+    let Some(document) = json::document(text)? else {
+        return edit_json(&(with_last_line_break(text) + "{}\n"), root);
+    };
+    let mut editor = Editor::new(Format::Json, text);
+    editor.edit_document(&document, root);
+    Ok(editor.splices.apply(text))
+}
+
+/// Changes `text` so that it has the tree `root`.
+pub(super) fn edit_yaml(text: &str, root: Node) -> Result<String, String> {
+    let text = &with_last_line_break(text);
+    let documents = yaml::documents(text)?;
+    let Some(((_, first), others)) = documents.split_first() else {
+        return Ok(format!("{text}{}", yaml::emit(&root, true)));
+    };
+    let folders = (2..documents.len() + 1).map(yaml::folder_of_document);
+    let indexes = HashMap::<String, usize>::from_iter(folders.zip(0..));
+    let mut later = vec![Node::from(Kind::Null); others.len()];
+    let mut own = Vec::new();
+    for (name, node) in root.into_members() {
+        match indexes.get(&name) {
+            Some(index) => later[*index] = node,
+            None => own.push((name, node)),
+        }
+    }
+    let mut editor = Editor::new(Format::Yaml, text);
+    editor.edit_document(first, Kind::Map(own).into());
+    for ((_, syntax), node) in others.iter().zip(later) {
+        editor.edit_document(syntax, node);
+    }
+    Ok(editor.splices.apply(text))
+}
+
+fn with_last_line_break(text: &str) -> String {
+    if text.is_empty() || text.ends_with('\n') { text.to_owned() } else { format!("{text}\n") }
+}
+
+struct Editor<'a> {
     format: Format,
     text: &'a str,
     /// One level of indentation in JSON.
@@ -37,7 +77,7 @@ enum Parent<'a> {
 }
 
 impl<'a> Editor<'a> {
-    pub(super) fn new(format: Format, text: &'a str) -> Self {
+    fn new(format: Format, text: &'a str) -> Self {
         let indented = text.lines().map(|line| line.split_at(blanks_before(line)));
         let mut names =
             indented.filter(|(blanks, rest)| !blanks.is_empty() && rest.starts_with('"'));
@@ -45,16 +85,12 @@ impl<'a> Editor<'a> {
         Self { format, text, unit, splices: Splices::default(), anchors: BTreeMap::new() }
     }
 
-    pub(super) fn edit_document(&mut self, old: &Syntax, mut new: Node) {
+    fn edit_document(&mut self, old: &Syntax, mut new: Node) {
         let parent = match self.format {
             Format::Json => Parent::Flow(Some("")),
             _ => Parent::Document,
         };
         self.edit(old, &mut new, Slot { parent, is_in_list: false });
-    }
-
-    pub(super) fn finish(self) -> String {
-        self.splices.apply(self.text)
     }
 
     /// Also puts the members of `new` into the order in which a reader will find them.
@@ -289,9 +325,10 @@ impl<'a> Editor<'a> {
             }
             Parent::Block(column) => {
                 let is_element = text[..old.head].ends_with('-') && old.anchor.is_none();
-                let holder = match is_element {
-                    true => Kind::List(vec![new.clone()]),
-                    false => Kind::Map(vec![("k".to_owned(), new.clone())]),
+                let holder = if is_element {
+                    Kind::List(vec![new.clone()])
+                } else {
+                    Kind::Map(vec![("k".to_owned(), new.clone())])
                 };
                 let lines = self.block(&holder.into(), column, next_line(text, old.span.end));
                 let lines = &lines[column + if is_element { "-".len() } else { "k:".len() }..];
@@ -302,9 +339,10 @@ impl<'a> Editor<'a> {
                     return;
                 }
                 // The comment stays in the line of the name.
-                let comment = match old.is_block {
-                    true => header_comment(&text[old.head..line_end(text, old.head)]),
-                    false => &text[rest_of_line()],
+                let comment = if old.is_block {
+                    header_comment(&text[old.head..line_end(text, old.head)])
+                } else {
+                    &text[rest_of_line()]
                 };
                 let comment = if comment.trim().is_empty() { "" } else { comment };
                 let range = old.head..rest_of_line().end;
@@ -358,7 +396,7 @@ impl<'a> Editor<'a> {
 
     fn flow_member(&self, name: &str, node: &Node, indent: Option<&str>) -> String {
         let name = match self.format {
-            Format::Json => json::quote(name),
+            Format::Json => quote(name),
             _ => yaml::flow_scalar(&node.name(name)),
         };
         format!("{name}: {}", self.flow(node, indent))
@@ -366,9 +404,10 @@ impl<'a> Editor<'a> {
 
     /// `container` as the parent of its child that starts at `start`.
     fn parent(&self, container: &Syntax, start: usize) -> Parent<'a> {
-        match container.is_block {
-            true => Parent::Block(self.column(start)),
-            false => Parent::Flow(indentation(self.text, start)),
+        if container.is_block {
+            Parent::Block(self.column(start))
+        } else {
+            Parent::Flow(indentation(self.text, start))
         }
     }
 

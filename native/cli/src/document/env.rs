@@ -127,10 +127,10 @@ impl Scope {
                 text = after.strip_prefix('$').unwrap_or(after);
                 continue;
             }
+            // The message does not name the variable, which may be a part of a password.
             let is_name =
                 variable.starts_with(starts_variable) && variable.chars().all(is_in_variable);
-            // The message does not name the variable, which may be a part of a password.
-            let (true, Some(known)) = (is_name, self.values.get(variable.as_bytes())) else {
+            let Some(known) = self.values.get(variable.as_bytes()).filter(|_| is_name) else {
                 return Err("Compose would replace this $ from its environment; write the value \
                             itself, or $$ for a dollar sign");
             };
@@ -167,11 +167,12 @@ fn unescape(text: &str, quote: char) -> Result<String, &'static str> {
             'v' => value.push('\x0b'),
             '0' => {
                 let digits = String::from_iter(chars.by_ref().take(3));
-                let is_octal = digits.len() == 3 && digits.chars().all(|c| c.is_digit(8));
-                let (true, Ok(code)) = (is_octal, u8::from_str_radix(&digits, 8)) else {
-                    return Err("\\0 needs three octal digits; write \\\\ for a backslash");
-                };
-                value.push(code.into());
+                match u8::from_str_radix(&digits, 8) {
+                    Ok(code) if digits.len() == 3 && !digits.starts_with('+') => {
+                        value.push(code.into())
+                    }
+                    _ => return Err("\\0 needs three octal digits; write \\\\ for a backslash"),
+                }
             }
             c => value.extend(['\\', c]),
         }

@@ -1,7 +1,7 @@
 //! Updates the formats that have one assignment after the other: `.env` and `.properties`.
 
 use super::entry::{Entry, Unfit};
-use super::splice::{Splices, line_start, next_line};
+use super::splice::{Splices, line_break, line_start, next_line};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -35,10 +35,14 @@ pub(super) fn edit(
             None => splices.remove(line_start(text, entry.offset)..next_line(text, value.end)),
         }
     }
-    let line_break = super::line_break(text);
+    let line_break = line_break(text);
     let mut text = splices.apply(text);
     for entry in left.into_values() {
         if !text.is_empty() && !text.ends_with('\n') {
+            text.push_str(line_break);
+        }
+        // In a `.properties` file, a last line with a backslash would take in the new one.
+        if text.strip_suffix(line_break).is_some_and(|text| text.ends_with('\\')) {
             text.push_str(line_break);
         }
         text.extend([&write(entry)?, line_break]);

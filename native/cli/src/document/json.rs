@@ -1,7 +1,5 @@
 //! JSON. The parser keeps the text of numbers, and permits comments and trailing commas.
 
-use super::Format;
-use super::editor::Editor;
 use super::entry::{Entry, Unfit, malformed};
 use super::syntax::{Element, Form, Member, Name, Syntax};
 use super::tree::{self, DEPTH_MAX, Kind, Node};
@@ -53,15 +51,9 @@ fn convert(value: Value<'_>) -> Node {
     Node { offset, ..kind.into() }
 }
 
-/// Changes `text` so that it has the tree `root`.
-pub(super) fn edit(text: &str, root: Node) -> Result<String, String> {
-    let Some(value) = parse_value(text)? else {
-        let line_break = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
-        return edit(&format!("{text}{line_break}{{}}\n"), root);
-    };
-    let mut editor = Editor::new(Format::Json, text);
-    editor.edit_document(&syntax(value), root);
-    Ok(editor.finish())
+/// How `text` writes its value, if it has one.
+pub(super) fn document(text: &str) -> Result<Option<Syntax>, String> {
+    Ok(parse_value(text)?.map(syntax))
 }
 
 fn syntax(value: Value<'_>) -> Syntax {
@@ -84,10 +76,6 @@ fn syntax(value: Value<'_>) -> Syntax {
     };
     let start = span.start;
     Syntax { form, offset: start, head: start, span, is_block: false, anchor: None, tag: None }
-}
-
-pub(super) fn quote(text: &str) -> String {
-    serde_json::to_string(text).expect("a string is JSON")
 }
 
 /// The list that `value` has, however it is spaced.

@@ -39,9 +39,10 @@ pub(super) fn read(text: &str, prefix: &[u8]) -> Result<Document, String> {
         let line: Line = serde_json::from_str(source.trim_end()).map_err(|error| {
             let message = error.to_string();
             // The message about a wrong type would repeat the value, which may be a secret.
-            let cause = match error.is_data() {
-                true => "expected an object whose name, key and value are strings",
-                false => message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause),
+            let cause = if error.is_data() {
+                "expected an object whose name, key and value are strings"
+            } else {
+                message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause)
             };
             malformed("JSON Lines", text, offset + error.column().saturating_sub(1), cause)
         })?;

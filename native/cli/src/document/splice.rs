@@ -44,6 +44,11 @@ impl Splices {
     }
 }
 
+/// The line break that the first line of `text` has.
+pub(super) fn line_break(text: &str) -> &'static str {
+    if text[..line_end(text, 0)].ends_with('\r') { "\r\n" } else { "\n" }
+}
+
 pub(super) fn line_start(text: &str, at: usize) -> usize {
     text[..at].rfind('\n').map_or(0, |end| end + 1)
 }

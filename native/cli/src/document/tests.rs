@@ -5,6 +5,7 @@ use raft_kv_protocol::text::display;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 fn pairs(entries: &[Entry]) -> Vec<String> {
     entries.iter().map(|it| format!("{}={}", display(&it.name), display(&it.value))).collect()

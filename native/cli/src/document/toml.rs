@@ -6,8 +6,7 @@ pub(super) use edit::edit;
 
 use super::entry::{Entry, Unfit, malformed, twice};
 use super::json;
-use super::tree::{self, Kind, Node, Quotes};
-use super::types::Type;
+use super::tree::{self, Kind, Node, Quotes, Type};
 use ::toml::Spanned;
 use ::toml::de::{DeTable, DeValue};
 use toml_writer::{ToTomlKey as _, ToTomlValue as _};

@@ -4,7 +4,6 @@
 //! become shorter would keep its old tail in the store.
 
 use super::entry::{BYTES_MAX, Document, Entry, Unfit, at, expansion_bytes_max, twice};
-use super::json::quote;
 use serde::de::IgnoredAny;
 use std::collections::HashMap;
 
@@ -40,6 +39,14 @@ pub(crate) enum Kind {
     Binary(Vec<u8>),
     List(Vec<Node>),
     Map(Vec<(String, Node)>),
+}
+
+/// What a scalar without quotes can be, besides a string or a null.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Type {
+    Boolean,
+    Number,
+    Time,
 }
 
 impl Kind {
@@ -156,6 +163,11 @@ impl Node {
         out.push(brackets[1]);
         Ok(())
     }
+}
+
+/// `text` as a string in JSON.
+pub(super) fn quote(text: &str) -> String {
+    serde_json::to_string(text).expect("a string is JSON")
 }
 
 /// The entries of the tree that was parsed from `text`.

@@ -1,16 +1,9 @@
 //! Gives a type to a value from the store, which has none.
 
 use super::entry::{Entry, Unfit};
-use super::tree::{Kind, Node, Quotes};
-use super::{Format, json, toml, yaml};
-
-/// What a scalar without quotes can be, besides a string or a null.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Type {
-    Boolean,
-    Number,
-    Time,
-}
+use super::format::Format;
+use super::tree::{Kind, Node, Quotes, Type};
+use super::{json, toml, yaml};
 
 /// The type that readers of `format` give to `text` if it has no quotes.
 pub(super) fn of_bare(format: Format, text: &str) -> Option<Type> {

@@ -4,14 +4,20 @@
 //! So each key that has not changed keeps its node, and a changed one is modelled on its old node.
 
 use super::entry::{Entry, Unfit};
+use super::format::Format;
 use super::tree::{self, Kind, Node};
-use super::{Format, is_placeholder, json, types};
+use super::{json, types};
 use raft_kv_protocol::bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::Bound;
 
 type Members = Vec<(String, Node)>;
+
+/// Whether `value` is a null or an empty map, which a file replaces once there are keys below it.
+pub(crate) fn is_placeholder(value: &[u8]) -> bool {
+    value.is_empty() || value == b"{}"
+}
 
 /// The tree that has the `stored` entries in the shape of `root`, whose entries are `old`. Also
 /// returns the names for which it had to guess.
@@ -25,9 +31,10 @@ pub(super) fn tree(
     let mut added = BTreeMap::new();
     let mut kept = HashMap::new();
     for entry in stored {
-        match old.get(&entry.name[..]) {
-            Some(value) => drop(kept.insert(&entry.name[..], (entry, **value == entry.value))),
-            None => drop(added.insert(&entry.name[..], entry)),
+        if let Some(value) = old.get(&entry.name[..]) {
+            kept.insert(&entry.name[..], (entry, **value == entry.value));
+        } else {
+            added.insert(&entry.name[..], entry);
         }
     }
     let mut updater = Updater { format, kept, added, path: Vec::new(), guessed: Vec::new() };

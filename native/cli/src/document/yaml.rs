@@ -3,20 +3,17 @@
 mod reader;
 mod scalar;
 
+pub(super) use reader::documents;
 pub(super) use scalar::{is_plain_string, type_of};
 
-use super::editor::Editor;
-use super::entry::{Entry, Unfit};
-use super::tree::{self, Kind, Node, Quotes};
-use super::{Format, types};
+use super::tree::{Kind, Node, Quotes};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use saphyr::{Scalar, ScalarStyle, Tag, Yaml, YamlEmitter};
 use std::borrow::Cow;
-use std::collections::HashMap;
 
 pub(super) fn parse(text: &str) -> Result<Node, String> {
-    let mut documents = reader::documents(text)?.into_iter().map(|(node, _)| node);
+    let mut documents = documents(text)?.into_iter().map(|(node, _)| node);
     let mut root = documents.next().unwrap_or(Kind::Null.into());
     if let Kind::Map(members) = &mut root.kind {
         members.extend((2..).map(folder_of_document).zip(documents));
@@ -25,36 +22,11 @@ pub(super) fn parse(text: &str) -> Result<Node, String> {
 }
 
 /// A later document, such as a profile of Spring, repeats names of the first, so it gets a folder.
-fn folder_of_document(number: usize) -> String {
+pub(super) fn folder_of_document(number: usize) -> String {
     format!("---{number}")
 }
 
-/// Changes `text`, which is empty or ends with a line break, so that it has the tree `root`.
-pub(super) fn edit(text: &str, root: Node) -> Result<String, String> {
-    let documents = reader::documents(text)?;
-    let Some(((_, first), others)) = documents.split_first() else {
-        return Ok(format!("{text}{}", emit(&root, true)));
-    };
-    let folders = (2..documents.len() + 1).map(folder_of_document);
-    let indexes = HashMap::<String, usize>::from_iter(folders.zip(0..));
-    let mut later = vec![Node::from(Kind::Null); others.len()];
-    let mut own = Vec::new();
-    for (name, node) in root.into_members() {
-        match indexes.get(&name) {
-            Some(index) => later[*index] = node,
-            None => own.push((name, node)),
-        }
-    }
-    let mut editor = Editor::new(Format::Yaml, text);
-    editor.edit_document(first, Kind::Map(own).into());
-    for ((_, syntax), node) in others.iter().zip(later) {
-        editor.edit_document(syntax, node);
-    }
-    Ok(editor.finish())
-}
-
-pub(super) fn write(entries: &[Entry]) -> Result<String, Unfit> {
-    let mut root = tree::nest(entries, |entry| types::guess(Format::Yaml, entry))?;
+pub(super) fn write(mut root: Node) -> String {
     let mut later = Vec::new();
     while let Kind::Map(members) = &mut root.kind
         && let name = folder_of_document(later.len() + 2)
@@ -64,7 +36,7 @@ pub(super) fn write(entries: &[Entry]) -> Result<String, Unfit> {
         later.push(members.remove(at).1);
     }
     let documents = [&root].into_iter().chain(&later);
-    Ok(Vec::from_iter(documents.map(|document| emit(document, true))).join("---\n"))
+    Vec::from_iter(documents.map(|document| emit(document, true))).join("---\n")
 }
 
 /// The lines of `node` in block style. Without `block_scalars`, each string takes one line.

@@ -41,7 +41,17 @@ fn edit_table(item: &mut Item, old: &Node, new: &Node, is_in_list: bool) {
     }
     for (name, node) in new.members() {
         match before.get(&**name) {
-            Some(old) => edit_item(&mut item[name], old, node, is_in_list),
+            Some(old) => {
+                let had_header = !item[name].is_value();
+                edit_item(&mut item[name], old, node, is_in_list);
+                // A name in a header has no blank after it, which `name = value` needs.
+                if had_header
+                    && item[name].is_value()
+                    && let Some(mut key) = item.as_table_mut().and_then(|it| it.key_mut(name))
+                {
+                    key.leaf_decor_mut().clear();
+                }
+            }
             None if has_header => item[name] = new_item(node),
             None => item[name] = Item::Value(value(node)),
         }
@@ -66,11 +76,11 @@ fn edit_list(item: &mut Item, old: &[Node], new: &[Node]) {
     for node in new {
         elements.push(match indexes.get(&node.offset) {
             Some(&index) => {
-                let mut element = match &*item {
+                let element = match &*item {
                     Item::ArrayOfTables(tables) => tables.get(index).cloned().map(Item::Table),
                     list => list.get(index).cloned(),
                 };
-                let mut element = element.take().expect("the list has the elements of its node");
+                let mut element = element.expect("the list has the elements of its node");
                 edit_item(&mut element, &old[index], node, true);
                 element
             }

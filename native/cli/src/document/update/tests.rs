@@ -164,6 +164,8 @@ fn keys_come_and_go_in_the_style_of_their_map() {
     check(Yaml, ".: {a: b}\n./c: {a: b}\n", &["./c/d=e"], ".: {a: b}\n./c: {a: b, d: e}\n");
     let expected = "b = 2\nc = \"x\"\n\n[d]\ne = \"f\"\n";
     check(Toml, "a = 1\nb = 2\n", &["a", "c=x", "d/e=f"], expected);
+    check(Toml, "[a]\nb = 1\n", &["a/b", "a=2"], "a = 2\n");
+    check(Properties, "a=1,\\\n", &["b=2"], "a=1,\\\n\nb=2\n");
     check(Env, "A=1\r\nB=2", &["A", "C=3"], "B=2\r\nC=3\r\n");
     check(Properties, "a=1\\\n  2\nb=2\n", &["a", "c d= x"], "b=2\nc\\ d=\\ x\n");
 }

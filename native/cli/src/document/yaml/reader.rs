@@ -19,7 +19,7 @@ const DEPTH_MAX: usize = 128;
 const STANDARD_TAGS: &str = "tag:yaml.org,2002:";
 
 /// The documents that are not empty.
-pub(super) fn documents(text: &str) -> Result<Vec<(Node, Syntax)>, String> {
+pub(in crate::document) fn documents(text: &str) -> Result<Vec<(Node, Syntax)>, String> {
     // Compose, Helm and PyYAML add no line break that the file lacks.
     let options = granit_parser::options! {
         emit_anchor_events: true,

@@ -1,8 +1,8 @@
 //! What readers make of a scalar without quotes. Helm and PyYAML follow YAML 1.1, and others 1.2,
 //! so a scalar has a type here if either version gives it one.
 
-use crate::document::tree::{Kind, Node, Quotes};
-use crate::document::types::Type;
+use super::reader::documents;
+use crate::document::tree::{Kind, Node, Quotes, Type};
 
 pub(in crate::document) fn type_of(text: &str) -> Option<Type> {
     let booleans = ["true", "false", "yes", "no", "on", "off", "y", "n"];
@@ -68,7 +68,7 @@ pub(in crate::document) fn is_plain_string(text: &str) -> bool {
     if type_of(text).is_some() || text.contains(needs_escape) || text == "=" || text == "<<" {
         return false;
     }
-    let Ok(root) = super::parse(&format!("a: {text}\n")) else { return false };
-    matches!(root.get("a"), Some(Node { kind: Kind::Text(read), quotes: Quotes::None, .. })
+    let Ok(documents) = documents(&format!("a: {text}\n")) else { return false };
+    matches!(documents[0].0.get("a"), Some(Node { kind: Kind::Text(read), quotes: Quotes::None, .. })
         if read == text)
 }
