@@ -90,6 +90,30 @@ fn doubtful_file_or_prefix_prunes_nothing_unasked() {
 }
 
 #[test]
+fn update_ends_the_drift_that_a_check_finds_and_spares_what_is_no_setting() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let text = "# Ours\nport: \"80\"\nleader: none\nlimits: {}\n";
+    let file = || fs::read_to_string(cluster.dir().join("a.yaml")).unwrap();
+    save(&cluster, "a.yaml", text);
+    assert_eq!((run(&cluster, "export app/ --update a.yaml").code, &*file()), (3, text));
+    assert_eq!(run(&cluster, "apply app/ a.yaml --yes").code, 0);
+    for (key, value) in [("app/port", "81"), ("app/limits/cpu", "2"), ("app/folder/", "")] {
+        ok(&cluster, &["set", key, value]);
+    }
+    let check = run(&cluster, "apply app/ a.yaml --prune --check");
+    let advice = check.stderr.trim_end().rsplit_once("raft-cli ").unwrap().1;
+    assert!(run(&cluster, advice).stderr.contains("app/limits/cpu is a guess"));
+    let updated = "# Ours\nport: \"81\"\nleader: none\nlimits:\n  cpu: 2\n";
+    assert_eq!(file(), updated);
+    assert_eq!(run(&cluster, "apply app/ a.yaml --prune --check").code, 0);
+
+    ok(&cluster, &["set", "app/leader", "me", "--ttl", "600"]);
+    assert_eq!((run(&cluster, advice).code, &*file()), (0, updated));
+    let export = run(&cluster, "export app/ --format yaml");
+    assert!(!export.stdout.contains("folder") && export.stderr.contains("--update"), "{export:?}");
+}
+
+#[test]
 fn edit_keeps_a_change_that_was_made_meanwhile_and_the_draft() {
     let cluster = Cluster::start_with_size(1, 0);
     ok(&cluster, &["set", "port", "80"]);
