@@ -1,7 +1,7 @@
 //! `.env` files. A line is read exactly as Docker Compose reads it, or is refused.
 //!
-//! The libraries for this format follow other dialects: they substitute the caller's variables, take
-//! `A=#fff` for a comment, or drop backslashes, and none says where an entry is.
+//! The libraries for this format follow other dialects: they substitute the caller's variables,
+//! take `A=#fff` for a comment, or drop backslashes, and none says where an entry is.
 
 use super::entry::{Entry, Unfit, at, expansion_bytes_max, malformed};
 use super::flat::{self, Assignment};
@@ -169,7 +169,7 @@ fn unescape(text: &str, quote: char) -> Result<String, &'static str> {
                 let digits = String::from_iter(chars.by_ref().take(3));
                 match u8::from_str_radix(&digits, 8) {
                     Ok(code) if digits.len() == 3 && !digits.starts_with('+') => {
-                        value.push(code.into())
+                        value.push(code.into());
                     }
                     _ => return Err("\\0 needs three octal digits; write \\\\ for a backslash"),
                 }

@@ -57,7 +57,7 @@ struct Updater<'a> {
 impl Updater<'_> {
     fn map(&mut self, old: &[(String, Node)]) -> Result<Members, Unfit> {
         let length = self.path.len();
-        // `exports` of a package has both `.` and `./cli`, and the longer name has the first choice.
+        // `exports` of a package has both `.` and `./cli`. The longer name has the first choice.
         let mut order = Vec::from_iter(0..old.len());
         order.sort_by_key(|index| Reverse(old[*index].0.len()));
         let mut nodes = vec![None; old.len()];

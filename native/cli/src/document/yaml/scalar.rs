@@ -69,6 +69,6 @@ pub(in crate::document) fn is_plain_string(text: &str) -> bool {
         return false;
     }
     let Ok(documents) = documents(&format!("a: {text}\n")) else { return false };
-    matches!(documents[0].0.get("a"), Some(Node { kind: Kind::Text(read), quotes: Quotes::None, .. })
-        if read == text)
+    let node = documents[0].0.get("a");
+    matches!(node, Some(Node { kind: Kind::Text(read), quotes: Quotes::None, .. }) if read == text)
 }
