@@ -2,7 +2,7 @@
 
 mod attributes;
 mod conversion;
-mod file;
+pub(super) mod file;
 mod functions;
 mod operators;
 mod template;
