@@ -63,6 +63,11 @@ class VersionedBucket:
         self.hold(*first, "OFF")
         self.write_until("the deletion", lambda: first not in self.listed("Version"))
         self.write_until("no marker", lambda: first[0] not in dict(self.listed("DeleteMarker")))
+        erasing = self.run.spawn(
+            "erasing", self.node.with_name("raft-cli"), "backup", "--erase", URL, "-y", env=self.env
+        )
+        self.write_until("the refusal", lambda: erasing.poll() is not None)
+        assert "an archiver is writing" in self.run.log("erasing")
         kill(archiver)
         same(self.command("raft-kv", "inspect", URL, "--verify").returncode, 0)
 

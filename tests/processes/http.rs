@@ -282,6 +282,8 @@ fn transaction_and_lease_need_no_base64() {
         let (status, _, body) = call(address, "POST /v1/txn", "", refused.to_string());
         assert!(status == 400 && body.contains(cause), "{refused}: {body}");
     }
+    assert_eq!(call(address, "POST /v1/txn?all=", "", delete_all.to_string()).0, 400);
+    assert_eq!(call(address, "DELETE /v1/kv/?prefix&all=", "", "").0, 400);
     call_json(address, "POST /v1/txn?all", &delete_all.to_string());
     txn(&put(json!({ "key": "owner", "keep_value": true })));
     call_json(address, &format!("DELETE /v1/lease/{}", lease.as_str().unwrap()), "");

@@ -73,7 +73,7 @@ pub(super) struct BackupArgs {
     health_listen: Option<String>,
     /// Delete the archive at the URL instead, with all versions that its bucket has kept
     #[arg(long, conflicts_with_all = ["follow", "overwrite", "recipient"])]
-    erase: bool,
+    pub(super) erase: bool,
     /// With --erase: do not ask first
     #[arg(long, short, requires = "erase")]
     yes: bool,

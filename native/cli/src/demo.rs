@@ -19,7 +19,9 @@ pub fn suspend_settings() -> Option<File> {
 /// Checks that the file at `path`, which nobody has named, may choose the cluster.
 pub(super) fn check_not_suspended(path: &Path) -> Result<(), CliError> {
     let is_locked = |file: File| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
-    if io::stderr().is_terminal() && File::open(path).is_ok_and(is_locked) {
+    let is_typed =
+        io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
+    if is_typed && File::open(path).is_ok_and(is_locked) {
         let path = shell::path(path);
         return Err(CliError::usage(format!(
             "a demo is running, but {path} names a cluster too; for the demo, run the `export \

@@ -150,7 +150,10 @@ impl StateArgs {
 
     /// Whether every key is selected without `--all`, as by a variable that is not set.
     pub(super) fn selects_all_by_omission(&self) -> bool {
-        let is_narrowed = !self.filter.patterns.is_empty() || self.filter.namespace.is_some();
+        let KeyFilterArgs { patterns, namespace, .. } = &self.filter;
+        let matches_all = |pattern: &Bytes| pattern.iter().all(|byte| *byte == b'*');
+        let is_narrowed =
+            namespace.is_some() || (!patterns.is_empty() && !patterns.iter().any(matches_all));
         self.prefix && self.key.as_ref().is_some_and(|key| key.is_empty()) && !is_narrowed
     }
 

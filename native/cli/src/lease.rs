@@ -1,6 +1,6 @@
 //! `raft-cli lease`: grants, renews, revokes and shows leases.
 
-use super::child::Signals;
+use super::child::{Signals, asks_to_stop, killed_by};
 use super::error::CliError;
 use super::output::{Output, escape, print};
 use super::values::{lease_id, ttl};
@@ -99,7 +99,10 @@ pub(super) async fn run(
             let mut signals = Signals::install()?;
             renewed(id, lease.ttl().as_secs())?;
             tokio::select! {
-                _ = signals.next() => {}
+                signal = signals.next() => if !asks_to_stop(signal) {
+                    // A closed terminal ends the renewals too, but nobody has asked for that.
+                    return Err(CliError::Exit(killed_by(signal.as_raw())));
+                },
                 () = lease.ended() => return Err(lost()),
             }
         }

@@ -162,6 +162,7 @@ async fn run(mut cli: Cli, page: Page, output: &Output) -> Result<(), CliError> 
             | Command::Man { .. }
             | Command::Manual { .. }
             | Command::ImportEtcd(_)
+            | Command::Backup(backup::BackupArgs { erase: true, .. })
     );
     if is_offline {
         return dispatch(cli, ConnectOptions::default(), page, output).await;

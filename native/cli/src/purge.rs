@@ -8,7 +8,7 @@ use super::question::ask;
 use super::shared::EXIT_OTHER;
 use super::survey::Survey;
 use super::values::name;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use raft_kv_client::{Bytes, Client, ClientError};
 use raft_kv_protocol::api::{ChangePage, ChangeQuery, KeyRange, Range, Read};
 use raft_kv_protocol::id::NodeId;
@@ -28,15 +28,16 @@ changed before can be. It fails if a node does not finish, or has kept an old co
 Backups and archives are not changed.";
 
 #[derive(Args, Debug)]
+#[command(group = ArgGroup::new("keys").args(["key", "all"]).required(true))]
 pub(super) struct PurgeArgs {
     /// The key whose old values to erase
-    #[arg(value_parser = name(), required_unless_present = "all")]
+    #[arg(value_parser = name())]
     key: Option<Bytes>,
     /// Erase those of all keys that start with KEY
     #[arg(long, requires = "key")]
     prefix: bool,
     /// Remove the whole history, of all keys
-    #[arg(long, conflicts_with_all = ["key", "prefix"])]
+    #[arg(long, conflicts_with = "prefix")]
     all: bool,
     /// Do not ask first
     #[arg(long, short)]
@@ -111,8 +112,8 @@ pub(super) async fn run(
     let mut problems = Vec::new();
     if !unreached.is_empty() {
         problems.push(format!(
-            "the old bytes may still be in the files of {}, of which each finishes by itself once \
-             it runs, has caught up and has disk space",
+            "the old bytes may still be in the files of {} (a node finishes by itself once it runs, \
+             has caught up and has disk space)",
             list(&unreached)
         ));
     }
@@ -140,8 +141,9 @@ pub(super) async fn run(
     }
     if !problems.is_empty() {
         let problems = problems.join("; ");
-        let message =
-            format!("the purge is committed, but {problems}; then repeat the purge to confirm");
+        let message = format!(
+            "the purge is committed, but {problems}; repeat the purge afterwards to confirm"
+        );
         return Err(CliError::Other { code: "incomplete", message, exit_code: EXIT_OTHER });
     }
     output.info(&format!("Checked the data directories of {}.", list(&members)));

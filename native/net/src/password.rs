@@ -49,15 +49,16 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 /// [`BCRYPT_COST_DEFAULT`].
 ///
 /// # Errors
-/// [`Error::Invalid`] if the password is too long.
+/// [`Error::Invalid`] if the password is too long, or has a NUL as text in UTF-16 does.
 pub fn hash(password: &Secret, cost: Option<u32>) -> Result<Secret, Error> {
-    if password.expose().len() > BCRYPT_PASSWORD_BYTES_MAX {
-        let reason = format!(
-            "a password can have at most {BCRYPT_PASSWORD_BYTES_MAX} bytes; choose a shorter one"
-        );
-        return Err(Error::Invalid { reason });
-    }
-    Ok(hash_any_length(password, cost))
+    let reason = if password.expose().len() > BCRYPT_PASSWORD_BYTES_MAX {
+        format!("a password can have at most {BCRYPT_PASSWORD_BYTES_MAX} bytes; shorten it")
+    } else if password.expose().contains(&0) {
+        "the password has a NUL, so nobody could type it; save its file as UTF-8".to_owned()
+    } else {
+        return Ok(hash_any_length(password, cost));
+    };
+    Err(Error::Invalid { reason })
 }
 
 fn hash_any_length(password: &Secret, cost: Option<u32>) -> Secret {
@@ -126,7 +127,7 @@ mod tests {
     #[test]
     fn bcrypt_refuses_to_set_a_long_password_but_verifies_its_start() {
         let of_length = |length| Secret::new("x".repeat(length));
-        assert!(hash(&of_length(73), Some(4)).is_err());
+        assert!([of_length(73), Secret::new("p\0w\0")].iter().all(|it| hash(it, None).is_err()));
         let stored = hash(&of_length(72), Some(4)).unwrap();
         let matches = [71, 72, 73].map(|length| verify(&of_length(length), Some(&stored), None));
         assert_eq!(matches, [false, true, true]);

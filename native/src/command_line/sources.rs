@@ -21,9 +21,10 @@ const VARIABLE_PREFIX: &str = "RAFT_KV_";
 /// The flag that names the file.
 const CONFIG: &str = "config";
 
-/// An unknown variable with one of these words in its name may have been meant to protect the node.
-const PROTECTIVE_WORDS: [&str; 9] =
-    ["allowed", "auth", "bootstrap", "ca", "cert", "certs", "crl", "ssl", "tls"];
+/// An unknown variable with one of these in its name may have been meant to protect the node or its
+/// data.
+const PROTECTIVE_PARTS: [&str; 10] =
+    ["-ca-", "allow", "archive", "auth", "bootstrap", "cert", "config", "crl", "ssl", "tls"];
 
 /// The value of one flag from a variable or from the file.
 #[derive(Debug)]
@@ -138,7 +139,7 @@ fn flag_of_variable<'a>(
         return Ok(found);
     }
     let (as_flag, name) = (suffix.to_ascii_lowercase().replace('_', "-"), name.escape_debug());
-    let is_protective = as_flag.split('-').any(|word| PROTECTIVE_WORDS.contains(&word));
+    let is_protective = PROTECTIVE_PARTS.iter().any(|it| format!("-{as_flag}-").contains(it));
     if is_protective || flags().any(|(long, _)| is_close(&as_flag, long)) {
         return Err(ExitError::usage(format!(
             "unknown environment variable {name}; unset it, or name it after a flag in raft-kv \
@@ -327,7 +328,7 @@ mod tests {
 
     #[test]
     fn unknown_variable_that_protects_nothing_gets_a_warning() {
-        for name in ["RAFT_KV_VERSION", "RAFT_KV_UID", "RAFT_KV_HOME", "RAFT_KV_PORT"] {
+        for name in ["RAFT_KV_VERSION", "RAFT_KV_UID", "RAFT_KV_BIN", "RAFT_KV_PORT"] {
             let parsed = parse_with_environment(["raft-kv".into()], [(name.into(), "1".into())]);
             let Ok(Parsed::Run { logging, .. }) = parsed else { panic!("{name}: {parsed:?}") };
             assert_eq!(logging.notices, [format!("ignoring {name}: raft-kv has no such setting")]);
@@ -345,6 +346,8 @@ mod tests {
             ("RAFT_KV_NO_BOOSTRAP", "true"),
             ("RAFT_KV_NO_BOOTSTRAP", "perhaps"),
             ("RAFT_KV_DATADIR", "/data"),
+            ("RAFT_KV_JION", "localhost:4"),
+            ("RAFT_KV_CONFIG_FILE", "node.toml"),
             ("RAFT_KV_TLS_REVOCATIONS", "ca.crl"),
             ("RAFT_KV_ID", "x"),
             ("RAFT_KV_ID", "4"),

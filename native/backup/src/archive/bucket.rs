@@ -37,6 +37,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// at this rate, which is 64 kbit/s.
 const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 8_000;
 
+/// The start of the name of the object with which an archiver [tests](Bucket::test) its bucket.
+pub(crate) const TEST_PREFIX: &str = "raft-kv-test-";
+
 /// A prefix in S3, or a directory. Clones share the connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Bucket {
@@ -150,7 +153,7 @@ impl Bucket {
     pub(crate) async fn test(&self) -> Result<(), BackupError> {
         self.prepare()?;
         self.folders().await?;
-        let name = format!("raft-kv-test-{}", wall_time().0);
+        let name = format!("{TEST_PREFIX}{}", wall_time().0);
         self.put(&name, PutPayload::from_static(b"test")).await?;
         // A bucket may forbid deletes.
         let _ = self.store.delete(&self.path(&name)).await;

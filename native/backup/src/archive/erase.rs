@@ -1,5 +1,6 @@
 //! Deletes a whole archive, with the versions that its bucket has kept.
 
+use crate::archive::bucket::TEST_PREFIX;
 use crate::archive::name::{self, FOLDERS};
 use crate::archive::{Archive, DESCRIPTOR};
 use crate::error::BackupError;
@@ -32,7 +33,9 @@ impl Archive {
             self.bucket.delete([&DESCRIPTOR.to_owned()].into_iter()).await?;
             count += 1;
         }
-        let is_own = |name: &str| name == DESCRIPTOR || name::parse(name).is_some();
+        let is_own = |name: &str| {
+            name == DESCRIPTOR || name.starts_with(TEST_PREFIX) || name::parse(name).is_some()
+        };
         // Each object that was deleted above has left a version, if the bucket keeps them.
         Ok(count.max(self.bucket.sweep("", is_own).await?))
     }

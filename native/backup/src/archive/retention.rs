@@ -1,11 +1,11 @@
 //! Deletes the objects that no retained moment needs.
 
-use crate::archive::Archive;
 use crate::archive::bucket::Listed;
 use crate::archive::catalog::{Full, Timeline};
 use crate::archive::envelope::is_intact;
 use crate::archive::listing::Scope;
 use crate::archive::name::{self, FOLDERS, Kind, TimelineId};
+use crate::archive::{Archive, DESCRIPTOR};
 use crate::error::BackupError;
 use raft_kv_net::clock::wall_time;
 use raft_kv_protocol::id::Index;
@@ -51,7 +51,8 @@ impl Archive {
         id: TimelineId,
         kept: Index,
     ) -> Result<(), BackupError> {
-        if !self.bucket.is_versioned() {
+        // A bucket whose versioning is suspended gives no sign, but has kept its old versions.
+        if !self.bucket.is_versioned() && !self.bucket.has_version(DESCRIPTOR).await {
             return Ok(());
         }
         let unwanted = |name: &str| name::parse(name).is_some_and(|it| is_superseded(it.1, kept));

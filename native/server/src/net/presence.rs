@@ -28,13 +28,11 @@ impl Presence {
         ready.is_some_and(|ready| !ready.is_ok_and(|ready| !ready.is_read_closed()))
     }
 
-    /// Ready once the client [has left](Self::has_left). Only the task that reads the connection
-    /// may call this, after its reads. It is not woken while unread input is waiting.
-    pub(crate) fn poll_left(&self, context: &mut Context<'_>) -> Poll<()> {
-        if let Some(stream) = self.0.as_ref().and_then(Weak::upgrade) {
-            let stream = stream.lock().unwrap_or_else(PoisonError::into_inner);
-            let _ = stream.tcp().poll_read_ready(context);
-        }
-        if self.has_left() { Poll::Ready(()) } else { Poll::Pending }
+    /// Ready while input is waiting, or once the client [has left](Self::has_left). Only the task
+    /// that reads the connection may call this, after its reads.
+    pub(crate) fn poll_input(&self, context: &mut Context<'_>) -> Poll<()> {
+        let Some(stream) = self.0.as_ref().and_then(Weak::upgrade) else { return Poll::Ready(()) };
+        let stream = stream.lock().unwrap_or_else(PoisonError::into_inner);
+        stream.tcp().poll_read_ready(context).map(drop)
     }
 }

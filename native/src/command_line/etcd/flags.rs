@@ -101,7 +101,7 @@ pub(super) static TABLE: &[Row] = &[
     },
     Row {
         flags: "cert-file= key-file= trusted-ca-file= client-crl-file= \
-                client-cert-allowed-hostname= client-cert-auth",
+                client-cert-allowed-cn= client-cert-allowed-hostname= client-cert-auth",
         treatment: Applied,
         note: "As in etcd, but the system's CAs are never used",
     },

@@ -32,6 +32,7 @@ pub(super) fn apply(
         crl: settings.take("client-crl-file")?,
         policy: Policy {
             requires_certificate: certificates_name_users,
+            common_names: settings.list("client-cert-allowed-cn")?,
             hosts: settings.list("client-cert-allowed-hostname")?,
             ..common.clone()
         },

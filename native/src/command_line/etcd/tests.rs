@@ -128,6 +128,9 @@ fn unknown_setting_is_refused_only_if_a_check_is_missing() {
         (format!("{https}  ca: ca"), true),
         (format!("{https}  trusted-ca-file: ca\n  allowed_hostname: x"), true),
         (format!("{https}  trusted-ca-file: ca\n  crl-file: list"), true),
+        (format!("{https}  trusted-ca-file: ca\n  allowedCN: x"), true),
+        (format!("{https}ca-file: ca"), true),
+        (format!("{https}  trusted-ca-file: ca\n  ca-file: ca"), false),
         ("client_transport_security: {trusted-ca-file: ca}".to_owned(), true),
         ("peer-transport-security: {trusted_ca_file: ca}".to_owned(), true),
         (format!("{https}  trusted-ca-file: ca\n  client_cert_auth: true"), false),
@@ -142,6 +145,9 @@ fn unknown_setting_is_refused_only_if_a_check_is_missing() {
             "{text}"
         );
     }
+    let (_dir, file) = temporary(&format!("{https}  trusted-ca-file: ca\n  allowed-cn: [root]"));
+    let tls = options(&format!("etcd --config-file={file}")).tls.unwrap();
+    assert_eq!(tls.policy.common_names, ["root"]);
     assert!(run(&format!("ETCD_TRUSTED_CAFILE=ca etcd {HTTPS}")).is_err());
     assert!(run(&format!("ETCD_VERSION=3.5 ETCD_ROOT_PASSWORD=x etcd {HTTPS}")).is_ok());
 }

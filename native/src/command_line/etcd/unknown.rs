@@ -5,17 +5,33 @@
 
 use crate::command_line::spelling::is_close;
 
-/// The flags that narrow who is served, beyond the check of the certificate itself.
-const RESTRICTIONS: [&str; 8] = [
-    "client-crl-file",
-    "peer-crl-file",
-    "client-cert-allowed-hostname",
-    "peer-cert-allowed-cn",
-    "peer-cert-allowed-hostname",
-    "host-whitelist",
-    "tls-min-version",
-    "cipher-suites",
-];
+/// The flags that restrict both listeners.
+const RESTRICTIONS: [&str; 3] = ["host-whitelist", "tls-min-version", "cipher-suites"];
+
+/// The flags of one listener.
+struct Listener {
+    certificate: &'static str,
+    ca: &'static str,
+    auth: &'static str,
+    crl: &'static str,
+    allowed: [&'static str; 2],
+}
+
+const CLIENTS: Listener = Listener {
+    certificate: "cert-file",
+    ca: "trusted-ca-file",
+    auth: "client-cert-auth",
+    crl: "client-crl-file",
+    allowed: ["client-cert-allowed-cn", "client-cert-allowed-hostname"],
+};
+
+const PEERS: Listener = Listener {
+    certificate: "peer-cert-file",
+    ca: "peer-trusted-ca-file",
+    auth: "peer-client-cert-auth",
+    crl: "peer-crl-file",
+    allowed: ["peer-cert-allowed-cn", "peer-cert-allowed-hostname"],
+};
 
 /// A variable, or a key of the file, that is not the name of a flag.
 #[derive(Debug)]
@@ -31,19 +47,26 @@ pub(super) struct Unknown {
 impl Unknown {
     /// The flag for a check that is missing, and that this setting may have been meant to turn on.
     pub(super) fn missing_check(&self, is_set: impl Fn(&str) -> bool) -> Option<&'static str> {
-        let resembles =
-            |flag: &str| is_close(&self.name, flag) || flag == format!("client-{}", self.name);
-        if let Some(flag) = RESTRICTIONS.into_iter().find(|flag| resembles(flag) && !is_set(flag)) {
-            return Some(flag);
-        }
-        let is_for_peers = self.section.contains("peer") || self.name.starts_with("peer");
-        let flags @ [ca, _] = match is_for_peers {
-            true => ["peer-trusted-ca-file", "peer-client-cert-auth"],
-            false => ["trusted-ca-file", "client-cert-auth"],
-        };
-        let is_about_tls = ["security", "tls"].iter().any(|word| self.section.contains(word))
-            || flags.into_iter().any(resembles);
+        let Self { section, name, .. } = self;
+        let is_for_peers = section.contains("peer") || name.starts_with("peer");
+        let Listener { certificate, ca, auth, crl, allowed } =
+            if is_for_peers { PEERS } else { CLIENTS };
+        let has_word = |word| name.split(['-', '.']).any(|it| it == word);
+        let is_in_tls_section = section.contains("security") || section.contains("tls");
+        let has_tls = is_in_tls_section || is_set(certificate);
+
+        let asks_for_certificates = is_in_tls_section
+            || is_close(name, ca)
+            || is_close(name, auth)
+            || (has_tls && ["ca", "cacert", "auth"].into_iter().any(has_word));
         // A listener with a CA always requires a certificate.
-        (is_about_tls && !is_set(ca)).then_some(ca)
+        if asks_for_certificates && !is_set(ca) {
+            return Some(ca);
+        } else if has_tls && has_word("crl") && !is_set(crl) {
+            return Some(crl);
+        } else if has_tls && name.contains("allow") && !allowed.into_iter().any(&is_set) {
+            return Some(allowed[usize::from(name.contains("host"))]);
+        }
+        RESTRICTIONS.into_iter().find(|flag| is_close(name, flag) && !is_set(flag))
     }
 }

@@ -253,9 +253,12 @@ impl Backend {
     ) -> Result<Option<Secret>, Status> {
         self.require_root().await?;
         let Some(password) = password else { return Ok(None) };
+        let has_nul = password.contains('\0');
         let hash = self.api.auth.hash_password(ip, Secret::new(password)).await;
         hash.map(Some).map_err(|error| match error {
-            Error::Invalid { .. } => Status::unknown("bcrypt: password length exceeds 72 bytes"),
+            Error::Invalid { .. } if !has_nul => {
+                Status::unknown("bcrypt: password length exceeds 72 bytes")
+            }
             error => errors::status(error),
         })
     }

@@ -84,7 +84,11 @@ pub(super) async fn serve(
         _ if is_read && is_prefix => list(api, store, key, query).await,
         _ if is_read => get(store, key, query, &preconditions).await,
         Method::PUT => put(store, key, body, query, &preconditions).await,
-        Method::DELETE if is_prefix => delete_prefix(store, key, query).await,
+        Method::DELETE if is_prefix => {
+            let permits_all = query.all(&head.uri)?;
+            query.finish()?;
+            delete_prefix(store, key, permits_all).await
+        }
         Method::DELETE => {
             let condition = query.condition()?;
             query.finish()?;
@@ -184,10 +188,9 @@ async fn put(
 async fn delete_prefix(
     store: Store<'_>,
     prefix: Bytes,
-    mut query: Query,
+    permits_all: bool,
 ) -> Result<HttpResponse, Error> {
-    let is_unconfirmed = !query.flag("all")? && prefix.is_empty();
-    query.finish()?;
+    let is_unconfirmed = !permits_all && prefix.is_empty();
     let delete = Op::Delete(Delete { keys: KeyRange::Prefix(prefix), previous: false });
     if is_unconfirmed {
         // A missing permission is reported first. This branch needs it too, but is never taken.

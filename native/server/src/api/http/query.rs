@@ -64,6 +64,15 @@ impl Query {
         Ok(value.unwrap_or(false))
     }
 
+    /// The flag `all`. Unlike others, it is off as `all=`, which is what an unset variable leaves.
+    ///
+    /// # Errors
+    /// As for [`Query::flag`].
+    pub(crate) fn all(&mut self, uri: &Uri) -> Result<bool, Error> {
+        let is_empty = uri.query().unwrap_or_default().split('&').any(|part| part == "all=");
+        Ok(self.flag("all")? && !is_empty)
+    }
+
     /// A parameter whose value is a number above 0.
     ///
     /// # Errors

@@ -35,7 +35,7 @@ pub(super) async fn serve(
         return Ok(not_allowed("POST"));
     }
     let mut query = Query::parse(&head.uri)?;
-    let may_delete_all = query.flag("all")?;
+    let may_delete_all = query.all(&head.uri)?;
     query.finish()?;
 
     let (account, payer) = (context.account(), context.clone());

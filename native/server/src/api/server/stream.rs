@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The idle time before a TCP keepalive probe, and between probes. They detect a dead machine
 /// without putting a time limit on a quiet stream or a paused process.
@@ -26,8 +26,9 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 #[cfg(target_os = "linux")]
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// How often [`SharedStream::closed`] checks a connection that has unread input.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The first and the longest pause between two checks of a connection that has unread input.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(1);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// An accepted connection.
 pub(super) struct SharedStream {
@@ -81,9 +82,20 @@ impl SharedStream {
     pub(super) fn closed(&self) -> impl Future<Output = Duration> + use<> {
         let (presence, read_at) = (self.presence(), self.read_at.clone());
         async move {
-            let has_left = || poll_fn(|context| presence.poll_left(context));
-            while timeout(CHECK_INTERVAL, has_left()).await.is_err() {}
-            lock(&read_at).elapsed()
+            let (mut pause, mut unread_since) = (CHECK_INTERVAL_MIN, None);
+            loop {
+                poll_fn(|context| presence.poll_input(context)).await;
+                // TLS ends with a record, which is unread input until the socket closes too.
+                let (read_at, now) = (*lock(&read_at), Instant::now());
+                if unread_since.is_none_or(|since| since < read_at) {
+                    (pause, unread_since) = (CHECK_INTERVAL_MIN, Some(now));
+                }
+                if presence.has_left() {
+                    return unread_since.unwrap_or(now) - read_at;
+                }
+                sleep(pause).await;
+                pause = CHECK_INTERVAL_MAX.min(2 * pause);
+            }
         }
     }
 
