@@ -140,6 +140,40 @@ fn refused_vote_is_remarked_on_unless_the_voter_has_a_reason() {
     cluster.assert_cause(FAIL, None);
 }
 
+/// Node 2 has adopted term 2. The states show its empty vote, or have no `votedFor` at all.
+fn voter_in_term_2(shows_votes: bool) -> Cluster {
+    let mut cluster = Cluster::new(false);
+    for candidate in [1, 3] {
+        let vote = shows_votes.then(|| format!(r#""votedFor":{candidate}"#));
+        cluster.add(&format!("{candidate} state 2 candidate {}", vote.unwrap_or_default()));
+    }
+    cluster.deliver(3, 2, r#"RequestVote 2 "lastLogIndex":1,"lastLogTerm":1"#);
+    cluster.add("2 state 2 follower");
+    cluster
+}
+
+#[test]
+fn refusal_is_excused_if_the_trace_may_not_show_an_earlier_vote() {
+    for (shows_votes, expected) in [(true, Some(Cause::VoteRefused)), (false, None)] {
+        let mut restarted = voter_in_term_2(shows_votes);
+        for line in ["2 crash", "2 start", r#"2 state 2 follower "log":[1]"#] {
+            restarted.add(line);
+        }
+        for mut cluster in [restarted, voter_in_term_2(shows_votes)] {
+            cluster.deliver(1, 2, r#"RequestVote 2 "lastLogIndex":1,"lastLogTerm":1"#);
+            cluster.deliver(2, 1, r#"RequestVoteReply 2 "voteGranted":false"#);
+            cluster.assert_cause(FAIL, expected);
+        }
+    }
+    // The second refusal has no such excuse.
+    let mut cluster = voter_in_term_2(false);
+    cluster.deliver(1, 2, r#"RequestVote 2 "lastLogIndex":1,"lastLogTerm":1"#);
+    for candidate in [1, 3] {
+        cluster.deliver(2, candidate, r#"RequestVoteReply 2 "voteGranted":false"#);
+    }
+    cluster.assert_cause(FAIL, Some(Cause::VoteRefused));
+}
+
 #[test]
 fn voter_that_has_a_leader_may_refuse_without_adopting_the_term() {
     let mut cluster = Cluster::with_leader(false);
@@ -171,6 +205,26 @@ fn candidate_that_does_not_use_its_majority_or_asks_one_peer_at_a_time_is_named(
     }
     uncounted.assert_cause("", Some(Cause::VotesNotCounted));
     serial.assert_cause("", Some(Cause::WaitsForPeer));
+}
+
+#[test]
+fn candidate_that_asks_itself_has_its_own_vote_only_once_that_arrives() {
+    for (arrives, expected) in [(true, Some(Cause::VotesNotCounted)), (false, None)] {
+        let mut cluster = Cluster::new(false);
+        for term in 2..6 {
+            cluster.add(&format!(r#"1 state {term} candidate "votedFor":1"#));
+            cluster.request_vote(1, 2, term, true);
+            let request = format!(r#"RequestVote {term} "lastLogIndex":1,"lastLogTerm":1"#);
+            cluster.add(&format!("1 send 3 {request}"));
+            cluster.deliver(1, 1, &request);
+            let reply = format!(r#"RequestVoteReply {term} "voteGranted":true"#);
+            cluster.add(&format!("1 send 1 {reply}"));
+            if arrives {
+                cluster.add(&format!("1 recv 1 {reply}"));
+            }
+        }
+        cluster.assert_cause("", expected);
+    }
 }
 
 #[test]

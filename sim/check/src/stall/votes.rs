@@ -41,10 +41,9 @@ struct Campaign {
     first_step: Option<usize>,
     asked: BTreeSet<NodeId>,
     answered: BTreeSet<NodeId>,
-    granted: BTreeSet<NodeId>,
-    /// The step at which the candidate had a majority.
-    won: Option<usize>,
-    /// The step at which it started its next election instead.
+    /// The step at which each vote has arrived.
+    granted: BTreeMap<NodeId, usize>,
+    /// The step at which the candidate started its next election.
     given_up: Option<usize>,
     /// The step at which it received the request of another candidate of the same term.
     met_rival: Option<usize>,
@@ -62,7 +61,9 @@ impl Votes {
                     voter.grantable.clear();
                 }
                 let is_own_term = matches!(status.role, Role::Candidate | Role::Leader);
-                if moment.node.vote.is_some() || is_own_term {
+                // It may have saved a vote, and crashed before any message has shown that.
+                let may_have_voted = !moment.trace.given.vote && status.term == voter.start_term;
+                if moment.node.vote.is_some() || is_own_term || may_have_voted {
                     voter.vote_term = voter.vote_term.max(status.term);
                 }
                 if status.role == Role::Leader {
@@ -163,10 +164,14 @@ impl Voter {
         let Some(request) = self.grantable.remove(&reply.to) else { return };
         let own = moment.node.log.last();
         let term = reply.term.max(moment.node.status.term);
+        // Without `votedFor`, a vote shows only in its reply, which this one may have overtaken.
+        let may_have_voted = !moment.trace.given.vote
+            && self.grantable.values().any(|rival| rival.term == request.term);
         // The refusal may also answer an older request, or something may have happened meanwhile.
         let is_excused = reply.request_term.is_some_and(|answered| answered != request.term)
             || term > request.term
             || self.vote_term >= request.term
+            || may_have_voted
             || self.leader_term >= request.term
             || request.last < own
             || (term < request.term && request.may_have_leader);
@@ -198,11 +203,8 @@ impl Campaign {
             Body::RequestVote { .. } => _ = self.met_rival.get_or_insert(moment.step),
             Body::RequestVoteReply { granted } => {
                 self.answered.insert(message.from);
-                if granted && message.from != moment.id {
-                    self.granted.insert(message.from);
-                }
-                if self.granted.len() + 1 >= moment.trace.majority() {
-                    self.won.get_or_insert(moment.step);
+                if granted {
+                    self.granted.entry(message.from).or_insert(moment.step);
                 }
             }
             _ => {}
@@ -212,13 +214,20 @@ impl Campaign {
     /// Looks for the candidate's own part in the failure of its election.
     fn judge(&self, trace: &Trace, term: u64, candidate: NodeId, findings: &mut Findings<'_>) {
         let Some(given_up) = self.given_up else { return };
+        let mut votes = Vec::from_iter(self.granted.values().copied());
+        // A candidate that asks itself with an RPC can lose that vote like any other.
+        if !self.asked.contains(&candidate) && !self.granted.contains_key(&candidate) {
+            votes.push(0);
+        }
+        votes.sort_unstable();
+        let won = votes.get(trace.majority() - 1).copied().filter(|_| !self.granted.is_empty());
         // The timer may have fired while the last reply was waiting for the lock.
         let is_race = |won| trace.elapsed_ms(won, given_up).is_some_and(|ms| ms < 20.0);
-        if let Some(won) = self.won.filter(|won| !is_race(*won)) {
+        if let Some(won) = won.filter(|won| !is_race(*won)) {
             let what = format!(
                 "Node {candidate} had {} of {} votes in term {term}, including its own, but did \
                  not become leader. It started another election at {}.",
-                self.granted.len() + 1,
+                votes.len(),
                 trace.nodes.len(),
                 trace.line(given_up)
             );
