@@ -27,12 +27,17 @@ func callers() (calls stack) {
 
 // places describes the calls that are in the lab, as in "raft.go:88 in RequestVote".
 func (s stack) places() (places []string) {
-	frames := runtime.CallersFrames(s[:])
+	frames, calledFile := runtime.CallersFrames(s[:]), ""
 	for hasMore := s[0] != 0; hasMore; {
 		var frame runtime.Frame
 		if frame, hasMore = frames.Next(); isInLab(frame.File) {
 			places = append(places, describe(fmt.Sprintf("%s:%d", frame.File, frame.Line), frame.Function))
 		}
+		// The rewritten `go` statement is no caller. The task's origin names it.
+		if strings.HasSuffix(frame.Function, "huntsim.(*Task).runStatement") && isInLab(calledFile) && len(places) > 1 {
+			places = places[:len(places)-1]
+		}
+		calledFile = frame.File
 	}
 	return places
 }

@@ -54,9 +54,10 @@ func watchForStuckTask() {
 	fmt.Fprintln(output, "hunt stuck")
 	task := Current()
 	if task == nil {
-		fail("The lab does not finish its initialization in %d s", stuckSecondsMax)
+		refuse("the lab does not finish its initialization in %d s; if a package-level variable waits "+
+			"for a goroutine, set it in the init function that starts that goroutine", stuckSecondsMax)
 	}
-	advise("End the loop there, or wait only for locks, channels and timers that Make has created.")
+	advise("End the loop there, or wait only for locks, channels and timers that the lab has created.")
 	fail("%s is stuck%s: it has neither returned nor waited for a lock, a channel or a timer in %d s",
 		task.subject(), at(task.place()), stuckSecondsMax)
 }
@@ -65,13 +66,9 @@ func writeLabOutput(text string) {
 	if labOutputBytes += len(text); labOutputBytes > labOutputBytesMax || world.isProbe {
 		return
 	}
-	subject := "The lab"
-	if task := Current(); task != nil {
-		subject = task.subject()
-	}
 	// The prefix and the quotes keep the checker from taking it for a result or an event.
 	for line := range strings.Lines(strings.NewReplacer(`"`, "”", `'`, "’").Replace(text)) {
-		fmt.Fprintf(output, "%s prints: %s\n", subject, strings.TrimRight(line, "\n"))
+		fmt.Fprintf(output, "%s prints: %s\n", Current().subject(), strings.TrimRight(line, "\n"))
 	}
 }
 

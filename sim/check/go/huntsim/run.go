@@ -103,7 +103,6 @@ func Run(t *testing.T, makeRaft any, constants map[string]any, directories []str
 	scheduler.random, w.network, Random = fork(), fork(), fork()
 	oldrand.Seed(timing.Int64())
 	cryptorand.Reader = oldrand.New(oldrand.NewSource(timing.Int64()))
-	log.SetOutput(labOutput{})
 	debug.SetMaxStack(32 << 20)
 	debug.SetGCPercent(800)
 
@@ -113,12 +112,15 @@ func Run(t *testing.T, makeRaft any, constants map[string]any, directories []str
 		w.began = time.Now()
 		w.nodes = make([]*node, oneOf(planner, 3, 3, 5))
 		scheduler.hasReady = make(chan struct{}, 1)
-		if w.isProbe {
-			w.nodes = make([]*node, 3)
-			spawn(nil, probe)
-		} else {
-			spawn(nil, func() { direct(planner) })
-		}
+		finishInitialization(func() {
+			log.SetOutput(labOutput{})
+			if w.isProbe {
+				w.nodes = make([]*node, 3)
+				spawn(nil, probe)
+			} else {
+				spawn(nil, func() { direct(planner) })
+			}
+		})
 		schedule()
 	})
 }

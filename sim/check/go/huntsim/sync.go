@@ -207,7 +207,8 @@ func (w *WaitGroup) Done() {
 
 func (w *WaitGroup) Go(body func()) {
 	w.Add(1)
-	spawn(Current().node, func() {
+	Go(func(begin func()) {
+		begin()
 		body()
 		w.Done()
 	})
@@ -217,21 +218,4 @@ func (w *WaitGroup) Wait() {
 	if w.count > 0 {
 		w.waiting.wait()
 	}
-}
-
-// Once stands for sync.Once.
-type Once struct {
-	hasBegun bool
-	running  WaitGroup
-}
-
-func (o *Once) Do(body func()) {
-	if o.hasBegun {
-		o.running.Wait()
-		return
-	}
-	o.hasBegun = true
-	o.running.Add(1)
-	defer o.running.Done()
-	body()
 }

@@ -32,7 +32,7 @@ const (
 // the goroutines that are ready, so each one that wakes up waits here for its turn.
 type Task struct {
 	id   int
-	node *node // nil for the simulator's own tasks
+	node *node // nil for the simulator's own tasks, and for those that all nodes share
 	turn chan struct{}
 
 	work         int
@@ -44,11 +44,17 @@ type Task struct {
 	isPassing bool
 	// Whether the scheduler acts on its behalf.
 	isParked bool
-	locks    int
-	receipt  *receipt
+	// Whether it has been refused a turn, because its node has crashed.
+	isDropped bool
+	locks     int
+	receipt   *receipt
+	// The Once whose function it runs.
+	once *Once
 
-	// Where it was started, has last released a lock, and has sent on a channel in this turn.
-	origin, unlockedAt, sentAt *site
+	// Where the lab has started it, or nil for the simulator's.
+	origin *site
+	// Where it has last released a lock, and has sent on a channel in this turn.
+	unlockedAt, sentAt *site
 }
 
 var scheduler struct {
@@ -87,7 +93,7 @@ func schedule() {
 		next := s.ready[position]
 		s.ready = slices.Delete(s.ready, position, position+1)
 		// The goroutines of a node that has crashed never run again.
-		if next.node == nil || next.node.isUp {
+		if next.isDropped = next.node != nil && !next.node.isUp; !next.isDropped {
 			s.steps.Add(1)
 			s.current = next
 			next.turn <- struct{}{}
@@ -115,6 +121,28 @@ func (t *Task) endTurn() {
 func newTask(node *node) *Task {
 	scheduler.lastID++
 	return &Task{id: scheduler.lastID, node: node, turn: make(chan struct{}, 1)}
+}
+
+// newChild returns the task for a goroutine that the lab starts here.
+func (t *Task) newChild() *Task {
+	t.charge(lockWork)
+	child := newTask(t.node)
+	child.origin = &site{calls: callers()}
+	if t.once != nil {
+		t.once.started = append(t.once.started, child)
+	}
+	return child
+}
+
+// leaveNode makes the task one that all nodes share, so that it outlives the crash of each.
+func (t *Task) leaveNode() {
+	if t.node == nil {
+		return
+	}
+	t.node.holds = slices.DeleteFunc(t.node.holds, func(it hold) bool { return it.task == t })
+	if t.node = nil; t.isDropped {
+		t.makeReady()
+	}
 }
 
 func (t *Task) makeReady() {
@@ -211,29 +239,40 @@ func (t *Task) Dawdle() {
 
 // run is the body of the task's goroutine.
 func (t *Task) run(body func()) {
+	defer t.end()
+	t.begin()
+	body()
+}
+
+// begin waits for the task's first turn.
+func (t *Task) begin() {
 	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("task", strconv.Itoa(t.id))))
 	t.yield()
-	defer func() {
-		if cause := recover(); cause != nil {
-			advise("The last lines of the trace show the state and the message that have led there.")
-			failAt(callers(), "%s panics: %v", t.subject(), cause)
-		}
-		scheduler.alive--
-		t.hasEnded = true
-	}()
 	if scheduler.alive++; scheduler.alive > tasksMax {
 		advise("Let each goroutine end when its term is over, and pause in the loop that starts them.")
 		fail("%s has started too many goroutines: more than %d are alive%s", t.subject(), tasksMax,
 			commonestPlace())
 	}
-	body()
+}
+
+// end must be deferred.
+func (t *Task) end() {
+	if cause := recover(); cause != nil {
+		advise("The last lines of the trace show the state and the message that have led there.")
+		failAt(callers(), "%s panics: %v", t.subject(), cause)
+	}
+	scheduler.alive--
+	t.hasEnded = true
 }
 
 func (t *Task) subject() string {
-	if t.node == nil {
+	switch {
+	case t != nil && t.node != nil:
+		return fmt.Sprintf("Node %d", t.node.id)
+	case t != nil && t.origin == nil:
 		return "The simulator"
 	}
-	return fmt.Sprintf("Node %d", t.node.id)
+	return "The lab"
 }
 
 func spawn(node *node, body func()) *Task {
@@ -242,26 +281,29 @@ func spawn(node *node, body func()) *Task {
 	return task
 }
 
-// Spawn wraps the function of a `go` statement.
-func Spawn[F any](function F) F {
-	parent := Current()
-	if parent == nil {
-		return function
+// Go stands for a `go` statement. `statement` defers the call, and then calls `begin`. Until then,
+// the new goroutine evaluates the arguments on behalf of the one that starts it.
+func Go(statement func(begin func())) {
+	if isInitializing() {
+		Postpone(func() { Go(statement) })
+		return
 	}
-	parent.charge(lockWork)
-	task, value := newTask(parent.node), reflect.ValueOf(function)
-	task.origin = &site{calls: callers()}
-	call := value.Call
-	if value.Type().IsVariadic() {
-		call = value.CallSlice
+	// The simulator has called one of the lab's functions only to read a value.
+	if Current() == nil {
+		return
 	}
-	return reflect.MakeFunc(value.Type(), func(arguments []reflect.Value) (results []reflect.Value) {
-		task.run(func() {
-			task.Dawdle()
-			results = call(arguments)
-		})
-		return results
-	}).Interface().(F)
+	hasArguments := make(chan struct{})
+	go Current().newChild().runStatement(statement, hasArguments)
+	<-hasArguments
+}
+
+func (t *Task) runStatement(statement func(begin func()), hasArguments chan struct{}) {
+	defer t.end()
+	statement(func() {
+		close(hasArguments)
+		t.begin()
+		t.Dawdle()
+	})
 }
 
 // To wraps the channel of a send. In a select, it gives way to a case that Poll has chosen.

@@ -227,9 +227,10 @@ func (o *overlay) addHelpers(user goPackage, directories *[]string) error {
 			}
 			files = append(files, file)
 		}
-		// A goroutine that a logger starts in its init function runs outside the simulation.
+		// A logger that starts a goroutine in its init function runs outside the simulation. That
+		// function cannot be postponed, because the variables of other packages may depend on it.
 		isOutside := func(file *source) bool {
-			return file.declares("Persister") || (file.declares("init") && goStatement.MatchString(file.original))
+			return file.declares("Persister") || (file.declares("init") && hasGoStatement(file.syntax))
 		}
 		if slices.ContainsFunc(files, isOutside) {
 			continue
@@ -247,8 +248,6 @@ func (o *overlay) addHelpers(user goPackage, directories *[]string) error {
 	}
 	return nil
 }
-
-var goStatement = regexp.MustCompile(`(?m)^\s*go\s`)
 
 // lacksGenerics reports whether the lab's go.mod is too old for calls to the simulator.
 func (lab goPackage) lacksGenerics() bool {

@@ -36,14 +36,18 @@ type edit struct {
 var (
 	simulatedTypes = map[string]string{
 		"sync":                           "Mutex RWMutex Cond WaitGroup Once",
+		"time":                           "Timer Ticker",
 		"github.com/sasha-s/go-deadlock": "Mutex RWMutex Cond WaitGroup Once",
 	}
 	simulatedFunctions = map[string]string{
-		"sync": "NewCond",
-		"time": "Now Sleep After AfterFunc NewTimer NewTicker Tick",
-		"fmt":  "Print Printf Println",
-		"log":  "Fatal Fatalf Fatalln",
-		"os":   "Exit",
+		"sync":      "NewCond OnceFunc OnceValue OnceValues",
+		"context":   "AfterFunc WithTimeout WithDeadline",
+		"net/http":  "ListenAndServe",
+		"os/signal": "Notify",
+		"time":      "Now Sleep After AfterFunc NewTimer NewTicker Tick",
+		"fmt":       "Print Printf Println",
+		"log":       "Fatal Fatalf Fatalln",
+		"os":        "Exit",
 	}
 )
 
@@ -161,6 +165,17 @@ func (f *source) edit(node ast.Node, parents []ast.Node) func() {
 		return func() { f.insert(node.End(), text) }
 	}
 	switch node := node.(type) {
+	case *ast.FuncDecl:
+		// It may wait for its goroutine, which cannot run before the simulation does.
+		if node.Name.Name == "init" && node.Recv == nil && hasGoStatement(node) {
+			f.insert(node.Body.Lbrace+1, "huntsim.Postpone(func() {")
+			return func() { f.insert(node.Body.Rbrace, "})") }
+		}
+	case *ast.CallExpr:
+		if mayMakeChannel(node) {
+			f.insert(node.Pos(), "huntsim.Made(")
+			return after(node, ")")
+		}
 	case *ast.BlockStmt:
 		switch parent := parents[len(parents)-1].(type) {
 		case *ast.FuncDecl, *ast.FuncLit:
@@ -201,17 +216,36 @@ func (f *source) edit(node ast.Node, parents []ast.Node) func() {
 		if closer := f.skipAnnotation(node, node.Call); closer != nil {
 			return closer
 		}
-		name, ok := node.Call.Fun.(*ast.Ident)
-		if !ok || !hasWord("close panic print println delete copy", name.Name) {
-			f.insert(node.Call.Pos(), "huntsim.Spawn(")
-			return after(node.Call.Fun, ")")
-		}
+		// `defer` takes the same calls as `go`, and also evaluates their arguments at once.
+		f.replace(node.Go, node.Go+2, "huntsim.Go(func(huntBegin func()) { defer ")
+		return after(node, "; huntBegin() })")
 	case *ast.ExprStmt:
 		return f.editCall(node, parents)
 	case *ast.SelectorExpr:
 		f.editName(node)
 	}
 	return nil
+}
+
+func hasGoStatement(root ast.Node) bool {
+	for node := range ast.Preorder(root) {
+		if _, ok := node.(*ast.GoStmt); ok {
+			return true
+		}
+	}
+	return false
+}
+
+func mayMakeChannel(call *ast.CallExpr) bool {
+	name, ok := call.Fun.(*ast.Ident)
+	if !ok || name.Name != "make" || name.Obj != nil || len(call.Args) == 0 {
+		return false
+	}
+	switch call.Args[0].(type) {
+	case *ast.ArrayType, *ast.MapType:
+		return false
+	}
+	return true
 }
 
 func mayBeField(target ast.Expr) bool {
@@ -325,6 +359,14 @@ func (f *source) editName(name *ast.SelectorExpr) {
 	case hasWord(simulatedTypes[imported], member):
 		use = "var _ *" + qualifier + "." + member
 	case hasWord(simulatedFunctions[imported], member):
+		switch imported {
+		case "context":
+			// The package time has an AfterFunc too.
+			replacement = "huntsim.Context"
+		case "sync":
+			// A generic function is no value.
+			use = "var _ " + qualifier + ".Locker"
+		}
 	case imported == "math/rand/v2" && member == "N":
 		use = "var _ = " + qualifier + ".Int"
 	case imported == "math/rand/v2" && hasWord(randomFunctions, member):

@@ -26,12 +26,14 @@ const SOURCES: &[(&str, &str)] = &sources![
     "huntsim/guess.go",
     "huntsim/guess_messages.go",
     "huntsim/guess_state.go",
+    "huntsim/initialization.go",
     "huntsim/layout.go",
     "huntsim/library.go",
     "huntsim/messages.go",
     "huntsim/names.go",
     "huntsim/network.go",
     "huntsim/node.go",
+    "huntsim/once.go",
     "huntsim/patience.go",
     "huntsim/places.go",
     "huntsim/probe.go",
@@ -41,7 +43,8 @@ const SOURCES: &[(&str, &str)] = &sources![
     "huntsim/service.go",
     "huntsim/state.go",
     "huntsim/sync.go",
-    "huntsim/task.go"
+    "huntsim/task.go",
+    "huntsim/timers.go"
 ];
 
 /// A run without faults that breaks this many rules has more likely been misread.
