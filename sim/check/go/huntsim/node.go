@@ -33,7 +33,10 @@ type node struct {
 	unsaved               writes
 	savedAt, logWrittenAt *site
 
-	holds   []hold
+	holds []hold
+	// Each pair of locks of which a task has held the first while it took the second.
+	lockOrders map[[2]*RWMutex]bool
+
 	serving []*call
 	answers []*answer
 	// Delivers the latest RequestVote that it has refused once more.
@@ -50,7 +53,8 @@ type node struct {
 // start runs Make on what the node's previous run has saved.
 func start(id int) {
 	makeType := world.make.Type()
-	n := &node{id: id, isUp: true, asking: map[*Task]string{}, roleChange: make(chan struct{})}
+	n := &node{id: id, isUp: true, asking: map[*Task]string{}, roleChange: make(chan struct{}),
+		lockOrders: map[[2]*RWMutex]bool{}}
 	if previous := world.nodes[id]; previous != nil {
 		// What the first state lacks was lost where it was written, or else by the save itself.
 		n.disk, n.savedAt = previous.disk, previous.savedAt
@@ -178,15 +182,16 @@ func (n *node) failIfBlocked(limit time.Duration) {
 			advise("Release the lock on each path out of that function, best with defer.")
 			fail("Node %d never releases the lock that it took%s", n.id, at(lockedAt))
 		}
-		how := "is blocked"
+		how, advice := "is blocked", "Hold no lock while you send on a channel, make a call, or wait in a loop."
 		if holder.waitsForLock {
 			how = "waits for a lock"
+			advice = "Take no lock twice, not even with RLock, and take two locks always in the same order."
 		} else if holder.isBusy {
 			how = "loops"
 		}
 		place := holder.place()
 		n.write("blocked", "", place)
-		advise("Hold no lock while you send on a channel or make a call, and take none twice.")
+		advise(advice)
 		fail("Node %d %s%s, while it holds the lock that it took%s", n.id, how, at(place), at(lockedAt))
 	}
 }

@@ -71,7 +71,9 @@ func (m *RWMutex) acquire(isShared bool) {
 	}
 	task.waitsForLock = true
 	task.charge(lockWork)
-	task.Dawdle()
+	if task.node != nil {
+		task.dawdle(task.locks == 0 || task.risksDeadlockAt(m))
+	}
 	task.isPassing = true
 	for !m.try(isShared) {
 		if !isShared {
@@ -83,6 +85,18 @@ func (m *RWMutex) acquire(isShared bool) {
 		}
 	}
 	task.waitsForLock, task.isPassing = false, false
+}
+
+// risksDeadlockAt reports whether the task takes a lock that it has, or two locks that have also been
+// taken in the opposite order. A delay then lets the goroutine come that completes the deadlock.
+func (t *Task) risksDeadlockAt(next *RWMutex) (isRisky bool) {
+	for _, held := range t.node.holds {
+		if held.task == t {
+			t.node.lockOrders[[2]*RWMutex{held.lock, next}] = true
+			isRisky = isRisky || t.node.lockOrders[[2]*RWMutex{next, held.lock}]
+		}
+	}
+	return isRisky
 }
 
 // try always succeeds outside a task, where nothing else runs.

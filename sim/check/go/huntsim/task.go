@@ -222,14 +222,18 @@ func (t *Task) charge(work int) {
 }
 
 // Dawdle sometimes lets other goroutines go first, or delays this one as a busy machine would. It
-// precedes the start of a goroutine, a lock and a send on a channel.
+// precedes the start of a goroutine and a send on a channel.
 func (t *Task) Dawdle() {
-	if t == nil || t.node == nil {
-		return
+	if t != nil && t.node != nil {
+		// Under a lock, delays would add up until the whole node seemed too slow.
+		t.dawdle(t.locks == 0)
 	}
+}
+
+func (t *Task) dawdle(mayDelay bool) {
 	t.isPassing = true
 	switch random := scheduler.random; {
-	case world.faults.stall > 0 && t.locks == 0 && random.IntN(5) == 0:
+	case world.faults.stall > 0 && mayDelay && random.IntN(5) == 0:
 		t.delay(time.Duration(random.Int64N(int64(world.faults.stall))))
 	case random.IntN(3) == 0:
 		t.yield()
