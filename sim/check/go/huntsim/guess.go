@@ -66,6 +66,9 @@ type question struct {
 	// isEvident reports whether the evidence alone can prove a candidate, whatever its name. It may
 	// be nil.
 	isEvident func(path string) bool
+	// Whether another variable can agree with all the evidence. Only the likeliest spelling then
+	// decides between the candidates that fit.
+	hasLookalikes bool
 	// The part of a path that has the variable's name, if that is not its last.
 	naming func(path string) string
 }
@@ -91,16 +94,22 @@ func (l *layout) answer(q question) *field {
 		}
 	}
 	reason, doubted := "no field has a usual name for it", ""
-	for _, spelling := range spellings[q.variable] {
+	for rank, spelling := range spellings[q.variable] {
 		named := where(q.paths, func(path string) bool {
 			if q.naming != nil {
 				path = q.naming(path)
 			}
 			return matches(spelling, nameOf(path))
 		})
-		// A field of the struct itself goes before those of the structs within it.
-		switch found := q.fitting(named); {
-		case len(found) == 1 || (len(found) > 1 && len(segments(found[0].Path)) < len(segments(found[1].Path))):
+		found := q.fitting(named)
+		if len(found) > 0 && rank > 0 && q.hasLookalikes {
+			found = q.fitting(q.paths)
+		} else if len(found) > 1 && len(segments(found[0].Path)) < len(segments(found[1].Path)) {
+			// A field of the struct itself goes before those of the structs within it.
+			found = found[:1]
+		}
+		switch {
+		case len(found) == 1:
 			return found[0]
 		case len(found) > 1:
 			l.addGap(q, fmt.Sprintf("both %s and %s could be it", found[0].Path, found[1].Path), "")
@@ -200,13 +209,6 @@ func numberQuestion(variable, owner, part string, records []*record, clues []clu
 
 func (q question) ofIndex() question {
 	q.shifts = indexShifts
-	return q
-}
-
-// onlyByName is for a variable that the evidence cannot tell from another, such as commitIndex from
-// lastApplied.
-func (q question) onlyByName() question {
-	q.isEvident = nil
 	return q
 }
 

@@ -61,11 +61,7 @@ func (l *layout) guessState() *trueLog {
 	if log == nil {
 		return nil
 	}
-	commits := []clue{{seen.initial, 0}}
-	for _, it := range settled() {
-		commits = append(commits, clue{it.record, log.end(it.reign)})
-	}
-	l.Commit = l.answer(numberQuestion("commitIndex", "Raft", "commitIndex", states, commits).ofIndex().onlyByName())
+	l.guessCommit(states, log)
 	l.Match, l.Next = l.guessProgress("matchIndex", 0, log), l.guessProgress("nextIndex", 1, log)
 	if l.HasSnapshots {
 		l.guessSnapshot(log)
@@ -227,6 +223,23 @@ func commandsIn(r *record) []int {
 		}
 	}
 	return nil
+}
+
+func (l *layout) guessCommit(states []*record, log *trueLog) {
+	commits := []clue{{seen.initial, 0}}
+	for _, it := range settled() {
+		commits = append(commits, clue{it.record, log.end(it.reign)})
+		if it.isLeader && it.reign.ahead != nil {
+			commits = append(commits, clue{it.reign.ahead, log.end(it.reign) + commandsAhead})
+		}
+	}
+	q := numberQuestion("commitIndex", "Raft", "commitIndex", states, commits).ofIndex()
+	// If entries go through a queue, lastApplied keeps up even while the service does not read.
+	q.isEvident, q.hasLookalikes = nil, true
+	q.paths = where(q.paths, func(path string) bool {
+		return !matches(`.*appl.*`, nameOf(path)) || isGiven(q.variable, path)
+	})
+	l.Commit = l.answer(q)
 }
 
 // guessProgress finds the list in which a leader at rest has the end of each log, plus `beyond`.

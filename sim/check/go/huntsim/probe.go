@@ -59,6 +59,9 @@ type reign struct {
 	commands     []int
 	// The calls until the leader was known, those while it got commands, and those at rest.
 	election, busy, idle []*exchange
+	// The leader when it has committed `commandsAhead` more commands, has not applied all of them,
+	// and has appended another. It may be nil.
+	ahead *record
 }
 
 // callsRecordedMax bounds the probe of a lab that sends without a pause.
@@ -66,6 +69,10 @@ const callsRecordedMax = 5_000
 
 // The numbers of commands differ, so that no index can be mistaken for a term or for another index.
 const firstCommands, secondCommands, commandsAfterSnapshot = 11, 9, 3
+
+// A service that stops still takes the first of these, and an applier may count the second as
+// applied before its send blocks.
+const commandsAhead = 3
 
 var (
 	seen          evidence
@@ -102,6 +109,7 @@ func probe() {
 	Sleep(2 * time.Second)
 	old.sample(nil)
 	probeRefusals(first, second)
+	leader.probeCommit(second)
 }
 
 // lead waits for a leader among the nodes that reach each other, and gives it commands.
@@ -181,7 +189,7 @@ func (n *node) probeSnapshots(command int) {
 	}
 }
 
-// probeRefusals shows what a refusal looks like. It comes last, since the nodes may not survive it.
+// probeRefusals shows what a refusal looks like. It comes late, since a follower may not survive it.
 func probeRefusals(first, second *reign) {
 	follower := world.nodes[3-first.leader-second.leader]
 	deliver := func(model *exchange, args reflect.Value) (delivered []*exchange) {
@@ -214,6 +222,33 @@ func probeRefusals(first, second *reign) {
 			return
 		}
 	}
+}
+
+// probeCommit tells commitIndex from lastApplied and from the end of the log, which are all equal at
+// rest. It comes last, since the leader's service stops for good.
+func (n *node) probeCommit(r *reign) {
+	if len(r.commands) == 0 {
+		return
+	}
+	n.hasStopped = true
+	for range commandsAhead {
+		command := absent
+		n.propose(func(accepted, _ int) { command = accepted })
+		// Only the leader can have told a follower to apply it. One that is held up by its own
+		// service never does, and then gives no evidence.
+		hasApplied := func(follower *node) bool { return follower.lastCommand == command }
+		if !within(time.Second, func() bool { return slices.ContainsFunc(world.nodes, hasApplied) }) {
+			return
+		}
+	}
+	Sleep(300 * time.Millisecond)
+	n.propose(func(int, int) {
+		ahead := recordOf(n.raft)
+		if term, _ := n.getState(); term == r.term {
+			r.ahead = ahead
+		}
+	})
+	within(time.Second, func() bool { return len(n.asking) == 0 })
 }
 
 // recordCall returns a function that records the reply.

@@ -27,6 +27,8 @@ type service struct {
 	// The sends on applyCh that it has not received, in order, and the latest one in a select.
 	sends   []*site
 	offered *site
+	// Whether it reads no further message after the one that it waits for.
+	hasStopped bool
 }
 
 func (s *service) expect(send *site, isInSelect bool) {
@@ -92,7 +94,7 @@ func (n *node) checkIndex(command, index int, where *site) {
 // serve reads applyCh. Like the course's tester, it calls Raft between two reads.
 func (n *node) serve() {
 	task := Current()
-	for {
+	for !n.hasStopped {
 		if delay := world.faults.readerDelay; delay > 0 && chance(50) {
 			task.delay(upTo(delay))
 		}

@@ -88,6 +88,8 @@ fn correct_labs_with_other_habits_get_no_finding() {
 fn what_cannot_be_read_is_left_out_and_accuses_nobody() {
     for (edit, reason) in [
         ("has-a-commit-index-that-means-something-else", "commitIndex contradicts a run without"),
+        ("has-only-a-misleading-name-for-commits", "such as: safe."),
+        ("queues-what-it-calls-committed", "both lastCommitted and safe could be it"),
         ("hides-its-snapshot-index", "--name snapshotIndex=FIELD"),
     ] {
         let report = Lab::new("gap", "classic", &[edit]).hunt("--for 3s");
