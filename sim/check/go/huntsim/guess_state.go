@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A trueLog is the log of the probe's last leader. It is nil if the log cannot be read.
@@ -54,6 +55,7 @@ func (l *layout) guessState() *trueLog {
 	l.Term = l.answer(numberQuestion("currentTerm", "Raft", partMessages, states, terms))
 	l.guessRole(states)
 	l.guessVote(states)
+	l.guessTimer(states)
 	if !l.HasLog {
 		return nil
 	}
@@ -130,6 +132,20 @@ func (l *layout) guessVote(states []*record) {
 		return vote(seen.initial) == -1 && all(winningRequests(), hasVoted) && all(seen.samples, isGone)
 	}
 	l.Vote = l.answer(q)
+}
+
+// guessTimer finds the timer or the time that a follower keeps close to the present.
+func (l *layout) guessTimer(states []*record) {
+	q := question{variable: "electionTimer", records: states, paths: pathsIn(states, timersOf), isEvident: always}
+	followers := where(seen.samples, func(it sample) bool { return it.reign != nil && !it.isLeader })
+	q.fits = func(path string, _ int) bool {
+		return all(followers, func(it sample) bool {
+			distance, ok := it.timers[path]
+			// The time of the last heartbeat is in the past, but that of the last election is more so.
+			return ok && distance > -500*time.Millisecond && distance < silenceMax
+		})
+	}
+	l.Timer = l.answer(q)
 }
 
 // guessLog finds the list that has the commands, and the terms that go with them.

@@ -15,7 +15,7 @@ type layout struct {
 	// Whether it saves a snapshot in a form of its own, which only it can give to the service.
 	WrapsSnapshot bool
 
-	Lock, Term, Vote, Role, Commit *field
+	Lock, Timer, Term, Vote, Role, Commit *field
 	// The role for each key of the field. Any other key stands for a follower, or for a leader if
 	// the probe has never seen one.
 	Roles map[string]string

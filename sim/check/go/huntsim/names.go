@@ -15,15 +15,16 @@ import (
 // spellings has the usual names of each variable, in lower case and without underscores. The first
 // pattern is the likeliest.
 var spellings = map[string][]string{
-	"currentTerm": {`cur(r|rent)?term`, `(my)?term(id|num|number)?`, `(cur(r|rent)?)?(epoch|view)`},
-	"votedFor":    {`voted?(for|to)(id)?`, `(my)?voted?`, `.*voted?for.*`},
-	"role":        {`role|state|status`, `.*(role|state|status|identity|mode|phase).*`, `(is|am)leader|leading`, leaderID},
-	"commitIndex": {`commit(t?ed)?(index|idx|id)`, `.*commit.*`},
-	"log":         {`logs?|(log)?entries`, `.*(log|entr).*`},
-	"commands":    {`.*(command|cmd).*`},
-	"matchIndex":  {`match(ed)?(log)?(index|idx|indexes|indices|indexs|id)?|ackedlength`, `.*match.*`},
-	"nextIndex":   {`next(log)?(index|idx|indexes|indices|indexs|id)?`, `.*next.*`},
-	"lock":        {`mu`, `.*`},
+	"currentTerm":   {`cur(r|rent)?term`, `(my)?term(id|num|number)?`, `(cur(r|rent)?)?(epoch|view)`},
+	"votedFor":      {`voted?(for|to)(id)?`, `(my)?voted?`, `.*voted?for.*`},
+	"role":          {`role|state|status`, `.*(role|state|status|identity|mode|phase).*`, `(is|am)leader|leading`, leaderID},
+	"commitIndex":   {`commit(t?ed)?(index|idx|id)`, `.*commit.*`},
+	"log":           {`logs?|(log)?entries`, `.*(log|entr).*`},
+	"commands":      {`.*(command|cmd).*`},
+	"matchIndex":    {`match(ed)?(log)?(index|idx|indexes|indices|indexs|id)?|ackedlength`, `.*match.*`},
+	"nextIndex":     {`next(log)?(index|idx|indexes|indices|indexs|id)?`, `.*next.*`},
+	"electionTimer": {`.*elect.*`, `timer|deadline|timeout`, `last.*`},
+	"lock":          {`mu`, `.*`},
 
 	"entryTerm":    {`terms?`, `.*term.*`, `epoch|view`},
 	"entryCommand": {`command|cmd`},

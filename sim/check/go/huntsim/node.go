@@ -27,8 +27,9 @@ type node struct {
 	lock *RWMutex
 	service
 
-	view  view
-	draft draft
+	view    view
+	draft   draft
+	timeout timeout
 	// The first write of each variable since the latest save, and where that save was.
 	unsaved               writes
 	savedAt, logWrittenAt *site

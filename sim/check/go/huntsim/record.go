@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A record has the values of a struct and of the lab's structs within it, by their paths.
@@ -17,6 +18,8 @@ type record struct {
 	numbers map[string]int
 	keys    map[string]string
 	columns map[string]column
+	// How far each timer and each time is in the future.
+	timers map[string]time.Duration
 	// All fields, also those that cannot be read.
 	types       map[string]reflect.Type
 	hasSnapshot bool
@@ -29,7 +32,7 @@ var simulatorPackage = reflect.TypeFor[Task]().PkgPath()
 
 func newRecord() *record {
 	return &record{numbers: map[string]int{}, keys: map[string]string{}, columns: map[string]column{},
-		types: map[string]reflect.Type{}}
+		timers: map[string]time.Duration{}, types: map[string]reflect.Type{}}
 }
 
 func recordOf(value reflect.Value) *record {
@@ -60,6 +63,9 @@ func (r *record) add(at string, declared reflect.Value, outer []reflect.Type) {
 	}
 	if at != "" {
 		r.types[at], r.keys[at] = declared.Type(), key(value)
+	}
+	if timer, ok := settingOf(value); ok {
+		r.timers[at] = time.Until(timer.due)
 	}
 	if !value.IsValid() && declared.Kind() == reflect.Pointer && declared.Type().Elem().Kind() == reflect.Struct {
 		// The fields behind a nil pointer can be named all the same.
@@ -140,7 +146,8 @@ func pathsIn[V any](records []*record, of func(*record) map[string]V) (paths []s
 	return paths
 }
 
-func numbersOf(r *record) map[string]int        { return r.numbers }
-func keysOf(r *record) map[string]string        { return r.keys }
-func columnsOf(r *record) map[string]column     { return r.columns }
-func typesOf(r *record) map[string]reflect.Type { return r.types }
+func numbersOf(r *record) map[string]int          { return r.numbers }
+func keysOf(r *record) map[string]string          { return r.keys }
+func columnsOf(r *record) map[string]column       { return r.columns }
+func timersOf(r *record) map[string]time.Duration { return r.timers }
+func typesOf(r *record) map[string]reflect.Type   { return r.types }

@@ -148,7 +148,11 @@ func (w *cluster) handlerNamed(name string) *handler {
 }
 
 func elapsed() string {
-	return fmt.Sprintf("%.2f s", time.Since(world.began).Seconds())
+	return timeOf(time.Now())
+}
+
+func timeOf(moment time.Time) string {
+	return fmt.Sprintf("%.2f s", moment.Sub(world.began).Seconds())
 }
 
 // within waits for a condition, and reports whether it has come true.
@@ -249,6 +253,9 @@ func giveUp(what string) {
 		if n.isUp && n.view.isKnown {
 			n.writeState()
 		}
+	}
+	for _, n := range reachable() {
+		n.explainTimeout()
 	}
 	if len(reachable()) < len(world.nodes) {
 		what = strings.Replace(what, "all nodes", "the nodes", 1) + " in a majority that is connected"

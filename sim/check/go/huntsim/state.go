@@ -73,6 +73,7 @@ func (n *node) notice(t *Task) {
 	if !n.isReadable() {
 		return
 	}
+	n.noticeTimeout(t)
 	l, d := &world.layout, &n.draft
 	scalars, ok := l.scalars(n)
 	if !ok {

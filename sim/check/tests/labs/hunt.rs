@@ -47,6 +47,16 @@ fn bugs_of_the_tuning_are_found() {
 
 #[test]
 #[ignore = "needs Go"]
+fn deadline_that_is_put_off_is_named_like_a_timer() {
+    let report = Lab::new("timer", "classic", &["former-leader-has-no-timer"]).hunt("--for 10m");
+    let details = report["hunt"]["details"].to_string();
+    for part in ["election timer (deadline)", "runs out only at", "in becomeLeader"] {
+        assert!(details.contains(part), "{details}");
+    }
+}
+
+#[test]
+#[ignore = "needs Go"]
 fn safe_mistakes_earn_a_remark() {
     assert_eq!(hunt_bugs("Safe", "1m"), [""; 0]);
 }

@@ -44,6 +44,7 @@ const SOURCES: &[(&str, &str)] = &sources![
     "huntsim/state.go",
     "huntsim/sync.go",
     "huntsim/task.go",
+    "huntsim/timeout.go",
     "huntsim/timers.go"
 ];
 
