@@ -80,6 +80,23 @@ func always(string) bool { return true }
 
 // answer returns the field, or nil if none or several could be it.
 func (l *layout) answer(q question) *field {
+	found := l.choose(q)
+	// The evidence for a field of a message leaves less doubt, and there are many of them.
+	if found != nil && q.owner == "Raft" && !isGiven(q.variable, found.Path) &&
+		!matches(spellings[q.variable][0], q.nameIn(found.Path)) {
+		l.Guesses = append(l.Guesses, q.variable+"="+forShell(found.Path))
+	}
+	return found
+}
+
+func (q question) nameIn(path string) string {
+	if q.naming != nil {
+		path = q.naming(path)
+	}
+	return nameOf(path)
+}
+
+func (l *layout) choose(q question) *field {
 	if isDeclined(q.variable) {
 		l.addGap(q, "it is given as `none`", "")
 		return nil
@@ -95,12 +112,7 @@ func (l *layout) answer(q question) *field {
 	}
 	reason, doubted := "no field has a usual name for it", ""
 	for rank, spelling := range spellings[q.variable] {
-		named := where(q.paths, func(path string) bool {
-			if q.naming != nil {
-				path = q.naming(path)
-			}
-			return matches(spelling, nameOf(path))
-		})
+		named := where(q.paths, func(path string) bool { return matches(spelling, q.nameIn(path)) })
 		found := q.fitting(named)
 		if len(found) > 0 && rank > 0 && q.hasLookalikes {
 			found = q.fitting(q.paths)
@@ -173,14 +185,15 @@ func (l *layout) addGap(q question, reason, doubted string) {
 	}
 	var names []string
 	for _, it := range q.fitting(q.paths) {
-		names = append(names, it.Path)
+		names = append(names, forShell(it.Path))
 	}
 	advice := fmt.Sprintf("Once a field of %s has it, add --name %s=FIELD.", q.owner, q.variable)
 	if len(names) > 0 {
 		advice = fmt.Sprintf("Add --name %s=FIELD for a field of %s, such as: %s.", q.variable, q.owner,
 			strings.Join(names[:min(len(names), suggestionsMax)], ", "))
 	} else if doubted != "" {
-		advice = fmt.Sprintf("If that is a mistake in the lab, add --name %s=%s to use it all the same.", q.variable, doubted)
+		advice = fmt.Sprintf("If that is a mistake in the lab, add --name %s=%s to use it all the same.", q.variable,
+			forShell(doubted))
 	}
 	l.lack(q.part, "The hunt cannot read %s, because %s. %s", q.variable, reason, advice)
 }

@@ -218,25 +218,17 @@ func (i *inquiry) guessConsent(variable, part string, consents []*record, refusa
 	q.paths = where(pathsIn(i.replies, keysOf), func(path string) bool {
 		return i.ReplyTerm == nil || path != i.ReplyTerm.Path
 	})
-	codesIn := func(path string) (codes []string) {
-		for _, it := range consents {
-			if !slices.Contains(codes, it.keys[path]) {
-				codes = append(codes, it.keys[path])
-			}
-		}
-		return codes
-	}
 	// A flag with a usual name is not doubted because the lab accepts what it should refuse.
 	isPlainFlag := func(path string) bool {
 		isNamed := slices.ContainsFunc(spellings[variable], func(it string) bool {
 			return it != statusCode && matches(it, nameOf(path))
 		})
 		return q.typeOf(path).Kind() == reflect.Bool && (isNamed || isGiven(variable, path)) &&
-			(len(consents) == 0 || slices.Contains(codesIn(path), "true"))
+			(len(consents) == 0 || slices.Contains(keysAt(path, consents), "true"))
 	}
 	q.fits = func(path string, _ int) bool {
 		// A field with more values is an index.
-		codes := codesIn(path)
+		codes := keysAt(path, consents)
 		return isPlainFlag(path) || (len(codes) > 0 && len(codes) <= 2 && len(refusals) > 0 &&
 			all(refusals, func(it *exchange) bool { return !slices.Contains(codes, it.reply.keys[path]) }))
 	}
@@ -245,13 +237,13 @@ func (i *inquiry) guessConsent(variable, part string, consents []*record, refusa
 	if i.Consent = i.layout.answer(q); i.Consent == nil {
 		return
 	}
-	if i.Codes = codesIn(i.Consent.Path); isPlainFlag(i.Consent.Path) {
+	if i.Codes = keysAt(i.Consent.Path, consents); isPlainFlag(i.Consent.Path) {
 		i.Codes = []string{"true"}
 	}
 	var given []string
 	for _, name := range world.settings.Names[variable] {
 		if _, code, ok := strings.Cut(name, ":"); ok && leadsThrough(i.Consent.Path, name) {
-			given = append(given, givenKey(code))
+			given = append(given, givenKey(variable, code, keysAt(i.Consent.Path, i.replies)))
 		}
 	}
 	if len(given) > 0 {

@@ -110,9 +110,13 @@ func (l *layout) guessRole(states []*record) {
 		return
 	}
 	l.HasLeaderID, l.Roles = isID(l.Role.Path), rolesIn(l.Role.Path)
+	records := slices.Clip(states)
+	for _, it := range seen.calls {
+		records = append(records, it.sender)
+	}
 	for _, role := range roleNames {
 		for _, value := range world.settings.Names[role] {
-			l.Roles[givenKey(value)] = role
+			l.Roles[givenKey(role, value, keysAt(l.Role.Path, records))] = role
 		}
 	}
 }

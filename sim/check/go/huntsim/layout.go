@@ -38,6 +38,8 @@ type layout struct {
 	// By the names of their handlers.
 	RPCs map[string]*rpc
 	Gaps []gap
+	// The variables that are read from a field with an unusual name, as arguments of --name.
+	Guesses []string
 }
 
 // A gap is something that the hunt cannot read.

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -108,12 +109,35 @@ func isDeclined(variable string) bool {
 	return slices.Contains(world.settings.Names[variable], "none")
 }
 
-// givenKey returns the key of a value that is given as a constant's name, or as itself.
-func givenKey(text string) string {
+// givenKey returns the key of a role or a code that is given as a constant's name, or as itself.
+// `held` has the keys that its field has held in the probe.
+func givenKey(variable, text string, held []string) string {
 	if constant, ok := world.constants[text]; ok {
 		return key(reflect.ValueOf(constant))
 	}
+	// The probe does not see every value, and hardly any without a leader.
+	isPossible := slices.Contains(held, text) || len(seen.reigns) == 0 || (isNumber(text) && all(held, isNumber))
+	if !isPossible {
+		known := slices.Concat(slices.Sorted(maps.Keys(world.constants)), held)
+		refuse("'%s' is neither a constant of the lab nor a value that the field has held (%s); correct --name %s%s",
+			text, strings.Join(held, ", "), variable, suggestion(text, known))
+	}
 	return text
+}
+
+func isNumber(text string) bool {
+	_, err := strconv.Atoi(text)
+	return err == nil
+}
+
+// keysAt returns the keys that a field has in any of the records.
+func keysAt(path string, records []*record) (keys []string) {
+	for _, r := range records {
+		if it, ok := r.keys[path]; ok && !slices.Contains(keys, it) {
+			keys = append(keys, it)
+		}
+	}
+	return keys
 }
 
 // checkNames refuses an argument of --name that would have no effect.
@@ -121,13 +145,33 @@ func checkNames(paths []string) {
 	variables := slices.Concat(slices.Sorted(maps.Keys(spellings)), roleNames, rpcKinds)
 	for _, variable := range slices.Sorted(maps.Keys(world.settings.Names)) {
 		if !slices.Contains(variables, variable) {
-			refuse("expected one of these before `=` in --name, not '%s': %s", variable, strings.Join(variables, ", "))
+			refuse("expected one of these before `=` in --name, not '%s': %s%s", variable,
+				strings.Join(variables, ", "), suggestion(variable, variables))
 		}
 		for _, name := range world.settings.Names[variable] {
 			isKnown := slices.ContainsFunc(paths, func(path string) bool { return leadsThrough(path, name) })
 			if !isKnown && name != "none" && !slices.Contains(roleNames, variable) {
-				refuse("the lab has no field or handler '%s'; correct --name %s=%s", name, variable, name)
+				refuse("the lab has no field or handler '%s'; correct --name %s=%s%s", name, variable,
+					forShell(name), suggestion(name, paths))
 			}
 		}
 	}
+}
+
+// suggestion offers the first known name that differs from a wrong one only in its case, if any does.
+func suggestion(wrong string, known []string) string {
+	for _, name := range known {
+		if leadsThrough(strings.ToLower(name), strings.ToLower(wrong)) {
+			return ". Did you mean " + forShell(name) + "?"
+		}
+	}
+	return ""
+}
+
+// forShell quotes a path that a shell would take for a pattern.
+func forShell(path string) string {
+	if strings.Contains(path, "[") {
+		return "'" + path + "'"
+	}
+	return path
 }

@@ -260,6 +260,5 @@ func giveUp(what string) {
 	if len(reachable()) < len(world.nodes) {
 		what = strings.Replace(what, "all nodes", "the nodes", 1) + " in a majority that is connected"
 	}
-	advise("Begin with the first remark below, or else with how the run ends.")
 	fail("%s within %v after the last fault", what, recoveryTimeMax)
 }

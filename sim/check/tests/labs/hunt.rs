@@ -111,6 +111,32 @@ fn what_cannot_be_read_is_left_out_and_accuses_nobody() {
 
 #[test]
 #[ignore = "needs Go"]
+fn name_that_the_lab_does_not_have_is_refused() {
+    let lab = Lab::new("typo", "classic", &[]);
+    for (name, expected) in [
+        ("leader=Typo", "'Typo' is neither a constant of the lab nor a value"),
+        ("leader=leader", "Did you mean Leader?"),
+        ("success=Success:Yes", "'Yes' is neither a constant of the lab nor a value"),
+        ("votedfor=votedFor", "Did you mean votedFor?"),
+    ] {
+        let report = lab.hunt(&format!("--seed 1 --name {name}"));
+        assert!(report["message"].as_str().is_some_and(|it| it.contains(expected)), "{report}");
+    }
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn hint_is_printed_once_and_can_be_pasted_into_a_shell() {
+    let lab = Lab::new("hint", "classic", &["keeps-unusual-names-for-each-peer"]);
+    let output = lab.raft_check("--for 1s");
+    let text = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
+    assert_eq!(text.matches("such as: 'others[].has'").count(), 1, "{text}");
+    let report = lab.hunt("--seed 1 --name matchIndex=others[].has");
+    assert_eq!(report["hunt"]["leftOut"]["rules"], json!([]), "{report}");
+}
+
+#[test]
+#[ignore = "needs Go"]
 fn race_can_be_allowed() {
     let lab = Lab::new("allow", "columns", &["entries-share-the-log"]);
     let hunt = &lab.hunt("--for 10m")["hunt"];

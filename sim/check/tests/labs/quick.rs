@@ -28,15 +28,23 @@ fn each_style_of_lab_is_understood_and_replays() {
 #[test]
 #[ignore = "needs Go"]
 fn bug_is_named_shrunk_and_saved_without_a_change_to_the_lab() {
-    let lab = Lab::new("report", "classic", &["vote-is-not-saved"]);
+    // These habits cost no build of their own here.
+    let habits =
+        ["starts-a-generic-function", "starts-a-logger-once", "calls-its-last-applied-committed"];
+    let lab = Lab::new("report", "classic", &[&["vote-is-not-saved"], &habits[..]].concat());
     let files = || fs::read_dir(&lab.dir).unwrap().count();
     let files_before = files();
     let output = lab.raft_check("--for 10m");
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{text}");
-    for part in
-        ["persist: Node", "without its vote", "in RequestVote]", "shrunk from", "The seed replays"]
-    {
+    for part in [
+        "persist: Node",
+        "without its vote",
+        "in RequestVote]",
+        "with the names commitIndex=commitPoint",
+        "shrunk from",
+        "The seed replays",
+    ] {
         assert!(text.contains(part), "{text}");
     }
     let file = text.split("The trace is in ").nth(1).unwrap().split(". ").next().unwrap();
@@ -57,10 +65,11 @@ fn unknown_names_cost_only_their_rules() {
     for part in ["only in part: persist, one-vote", "--name votedFor=FIELD", "such as: ballot"] {
         assert!(text.contains(part) && !text.contains("commit"), "{text}");
     }
-    let output = lab.raft_check("--name votedFor=bullot");
+    let output = lab.raft_check("--name votedFor=Ballot");
     let errors = String::from_utf8_lossy(&output.stderr);
     let is_refused = output.status.code() == Some(2);
-    assert!(is_refused && errors.contains("no field or handler 'bullot'"), "{errors}");
+    assert!(is_refused && errors.contains("no field or handler 'Ballot'"), "{errors}");
+    assert!(errors.contains("Did you mean ballot?"), "{errors}");
 }
 
 /// Ctrl-C signals the whole group, and `kill` only the program itself. SIGTERM stands in for

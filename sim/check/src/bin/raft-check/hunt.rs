@@ -20,6 +20,8 @@ use std::process::ExitCode;
 struct Hunt {
     parts: [(&'static str, bool); 4],
     gaps: Vec<Gap>,
+    /// The given and the unusual names with which the lab is read.
+    names: Vec<String>,
     seeds: u64,
     remarked_seeds: u64,
     /// The failing run, or else the first with a remark, or else the one that was asked for.
@@ -74,9 +76,12 @@ fn hunt(options: &Options) -> Result<Hunt, String> {
         None => {
             let duration = humantime::format_duration(options.duration);
             if !lab.gaps.is_empty() {
-                eprintln!("{}", gaps::text(&lab.gaps));
+                eprintln!(
+                    "Some rules are left out. The report says which, at once with `--seed 1`."
+                );
             }
-            eprintln!("Testing {} for {duration}, on {} cores.", list(&parts, true), cores());
+            let cores = if cores() == 1 { "1 core".into() } else { format!("{} cores", cores()) };
+            eprintln!("Testing {} for {duration}, on {cores}.", list(&parts, true));
             let mut search = Search::run(&lab, options.duration)?;
             let chosen = search.failure.take().or(search.remarked.take());
             (search, chosen)
@@ -84,7 +89,8 @@ fn hunt(options: &Options) -> Result<Hunt, String> {
     };
     let run = chosen.map(|outcome| save_smallest(&lab, outcome)).transpose()?;
     let gaps = lab.gaps.iter().cloned().chain(search.gap).collect();
-    Ok(Hunt { parts, gaps, seeds: search.seeds, remarked_seeds: search.remarked_seeds, run })
+    let Search { seeds, remarked_seeds, .. } = search;
+    Ok(Hunt { parts, gaps, names: lab.names(), seeds, remarked_seeds, run })
 }
 
 fn save_smallest(lab: &Lab<'_>, mut outcome: Outcome) -> Result<SavedRun, String> {
@@ -153,7 +159,7 @@ impl Hunt {
             }
             paragraphs.push(opening);
         }
-        paragraphs.extend(self.run.iter().flat_map(SavedRun::paragraphs));
+        paragraphs.extend(self.run.iter().flat_map(|run| run.paragraphs(&self.names)));
         paragraphs.push(gaps::text(&self.gaps));
         paragraphs.retain(|paragraph| !paragraph.is_empty());
         paragraphs.join("\n\n")
@@ -168,11 +174,12 @@ impl Hunt {
         report["hunt"] = json!({
             "tested": Vec::from_iter(self.parts.iter().filter(|it| it.1).map(|it| it.0)),
             "leftOut": gaps::json(&self.gaps),
+            "names": self.names,
             "seeds": self.seeds,
             "seed": run.map(|run| run.outcome.plan.seed),
             "failure": run.and_then(|run| run.outcome.failure()),
             "details": run.map(|run| Vec::from_iter(run.outcome.after("hunt detail: "))),
-            "advice": run.and_then(|run| run.outcome.after("hunt advice: ").next()),
+            "advice": run.and_then(|run| run.outcome.advice()),
             "steps": run.map(|run| Vec::from_iter(run.outcome.story().into_iter().map(str::trim))),
             "trace": run.map(|run| run.file.to_string_lossy()),
             "replays": run.map(|run| run.replays),
@@ -182,7 +189,7 @@ impl Hunt {
 }
 
 impl SavedRun {
-    fn paragraphs(&self) -> Vec<String> {
+    fn paragraphs(&self, names: &[String]) -> Vec<String> {
         let Self { outcome, original_steps, .. } = self;
         let seed = outcome.plan.seed;
         let mut paragraphs = Vec::new();
@@ -192,6 +199,15 @@ impl SavedRun {
         }
         if let Ok(suite) = &outcome.suite {
             paragraphs.push(suite.runs[0].findings_text());
+        }
+        // A panic, a deadlock and a cluster that does not recover are seen without any name.
+        let is_failure = matches!(outcome.symptom(), Some(Symptom::Failed(_)));
+        if outcome.has_finding() && !is_failure && !names.is_empty() {
+            paragraphs.push(format!(
+                "The hunt has read the lab with the names {}. If one is wrong, give the right one \
+                 with --name, or leave its variable out with --name VARIABLE=none.",
+                names.join(", ")
+            ));
         }
         let story = outcome.story();
         if has_failed && !story.is_empty() {
@@ -221,7 +237,7 @@ impl SavedRun {
     fn headline(&self) -> String {
         let (outcome, seed) = (&self.outcome, self.outcome.plan.seed);
         let details = outcome.after("hunt detail: ").map(|detail| format!("\n  {detail}"));
-        let advice = outcome.after("hunt advice: ").map(|advice| format!("\n{advice}"));
+        let advice = outcome.advice().map(|advice| format!("\n{advice}"));
         let details = String::from_iter(details.chain(advice));
         let failure = outcome.failure().map(|it| format!("{it}.{details}"));
         match outcome.symptom() {

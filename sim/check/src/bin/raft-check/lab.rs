@@ -127,6 +127,19 @@ impl<'a> Lab<'a> {
         Ok(())
     }
 
+    /// The names that the student has given, and the unusual ones that the probe has chosen, each
+    /// as VARIABLE=NAME.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (variable, given) in &self.options.names {
+            let used = given.iter().filter(|name| *name != "none");
+            names.extend(used.map(|name| format!("{variable}={name}")));
+        }
+        let guesses = self.findings["Guesses"].as_array().into_iter().flatten();
+        names.extend(guesses.filter_map(Value::as_str).map(str::to_owned));
+        names
+    }
+
     /// The parts of Raft, and whether the lab has each.
     pub(crate) fn parts(&self) -> [(&'static str, bool); 4] {
         let has = |key: &str| self.findings[key] == true;

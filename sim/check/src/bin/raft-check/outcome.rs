@@ -52,6 +52,21 @@ impl Outcome {
         self.after("Fatal: ").next()
     }
 
+    /// Whether the checker has found a violation or made a remark.
+    pub(crate) fn has_finding(&self) -> bool {
+        self.report().is_some_and(|it| !it.violations.is_empty() || !it.remarks.is_empty())
+    }
+
+    /// What to do about the failure. The simulator has no advice if a cluster does not recover.
+    pub(crate) fn advice(&self) -> Option<&str> {
+        self.failure()?;
+        let otherwise = match self.has_finding() {
+            true => "Begin with the first finding below.",
+            false => "Begin with how the run ends, and then read the end of the trace.",
+        };
+        Some(self.after("hunt advice: ").next().unwrap_or(otherwise))
+    }
+
     /// The rest of each line that begins with `prefix`.
     pub(crate) fn after(&self, prefix: &str) -> impl Iterator<Item = &str> {
         self.trace.lines().filter_map(move |line| line.strip_prefix(prefix))
@@ -116,6 +131,20 @@ mod tests {
         let expected = "Fatal: The program crashes: fatal error: stack overflow, at raft.go:42\n";
         assert_eq!(crash_line(errors, "exit status: 2"), expected);
         assert_eq!(crash_line("", "signal: 9"), "Fatal: The program crashes: signal: 9\n");
+    }
+
+    #[test]
+    fn advice_points_to_a_finding_only_if_there_is_one() {
+        let advice = |terms: [u64; 2], own: &str| {
+            let state =
+                |term| format!(r#"{{"node":0,"event":"state","term":{term},"role":"follower"}}"#);
+            let states = terms.map(state).join("\n");
+            let trace = format!("{states}\n{own}Fatal: no leader\n--- FAIL: Seed1\n");
+            Outcome::check(Plan::default(), trace, &[]).advice().unwrap().to_owned()
+        };
+        assert!(advice([1, 1], "").contains("how the run ends"));
+        assert!(advice([2, 1], "").contains("first finding"));
+        assert_eq!(advice([2, 1], "hunt advice: Unlock.\n"), "Unlock.");
     }
 
     #[test]

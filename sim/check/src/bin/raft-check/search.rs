@@ -54,8 +54,7 @@ impl Search {
             for outcome in outcomes {
                 search.add(outcome?);
                 has_ended.store(search.failure.is_some(), Ordering::Relaxed);
-                let (seconds, total) = (began.elapsed().as_secs(), duration.as_secs());
-                progress.show(&format!("{seconds} of {total} s; seeds: {}", search.seeds));
+                progress.show(&status(began.elapsed(), duration, search.seeds));
             }
             Ok(search)
         })
@@ -81,6 +80,13 @@ impl Search {
             }
         }
     }
+}
+
+fn status(elapsed: Duration, duration: Duration, seeds: u64) -> String {
+    if elapsed > duration {
+        return format!("Finishing the last runs; seeds: {seeds}");
+    }
+    format!("{} of {} s; seeds: {seeds}", elapsed.as_secs(), duration.as_secs())
 }
 
 /// One line that changes on a terminal, and otherwise a line every ten seconds.
@@ -115,5 +121,17 @@ impl Drop for Progress {
         if self.is_terminal {
             eprint!("{}", Self::CLEAR_LINE);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_never_shows_more_than_the_whole_time() {
+        let at = |seconds| status(Duration::from_secs(seconds), Duration::from_secs(5), 9);
+        assert_eq!(at(3), "3 of 5 s; seeds: 9");
+        assert_eq!(at(17), "Finishing the last runs; seeds: 9");
     }
 }
