@@ -5,7 +5,7 @@
 
 use crate::log::Log;
 use crate::trace::{Event, Trace};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The most entries of a gap that are examined, so that a hostile trace cannot make it quadratic.
@@ -13,15 +13,18 @@ const SCAN_MAX: usize = 64;
 
 /// The indexes that any node applies at any time.
 pub(crate) struct Applied {
-    indexes: BTreeSet<u64>,
+    /// For each, whether the applied command would also show in a log that has the same entry.
+    indexes: BTreeMap<u64, bool>,
     /// Whether the log may hold configurations, which have a command but are not applied.
     has_configurations: bool,
 }
 
 impl Applied {
     pub(crate) fn of(trace: &Trace) -> Self {
-        let indexes = trace.steps.iter().filter_map(|step| match step.event {
-            Event::Apply { index, .. } => Some(index),
+        let indexes = trace.steps.iter().filter_map(|step| match &step.event {
+            Event::Apply { index, command } => {
+                Some((*index, trace.given.commands && command.is_some()))
+            }
             _ => None,
         });
         Self { indexes: indexes.collect(), has_configurations: trace.given.membership }
@@ -39,7 +42,16 @@ impl Applied {
             })
         };
         let in_log = indexes.clone().take(SCAN_MAX).find(is_command);
-        let elsewhere = self.indexes.range(indexes).next().copied();
+        // A node that applies a command where this log has a no-op has another entry there. That
+        // breaks State Machine Safety, and is no gap.
+        let is_no_op = |index| {
+            log.entry(index).is_some_and(|entry| {
+                entry.command.is_none() && log.term_at(index - 1) != Some(entry.term)
+            })
+        };
+        let mut elsewhere = self.indexes.range(indexes).take(SCAN_MAX);
+        let elsewhere = elsewhere.find(|&(&index, &has_command)| !(has_command && is_no_op(index)));
+        let elsewhere = elsewhere.map(|(index, _)| *index);
         in_log.filter(|_| !self.has_configurations).into_iter().chain(elsewhere).min()
     }
 }

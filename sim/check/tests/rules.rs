@@ -187,6 +187,17 @@ fn skipped_entry_is_found_by_its_command_or_because_another_node_applies_it() {
 }
 
 #[test]
+fn no_op_is_not_skipped_because_another_node_applies_a_different_entry_in_its_place() {
+    let script = r#"1 state 2 follower "commitIndex":3,"log":[1,2,{"term":2,"command":"b"}]
+        1 apply "index":1
+        1 apply "index":3,"command":"b"
+        2 state 2 follower "commitIndex":2,"log":[1,{"term":1,"command":"a"}]!
+        2 apply "index":1
+        2 apply "index":2,"command":"a""#;
+    assert_verdict(Some(Rule::StateMachineSafety), script);
+}
+
+#[test]
 fn snapshot_moves_the_state_machine_forward_but_never_back() {
     let start = r#"2 state 1 follower "commitIndex":9
         2 apply "index":1
