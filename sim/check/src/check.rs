@@ -85,6 +85,8 @@ struct Change<'a> {
     kept: u64,
     /// The term of the first entry that was removed.
     removed_term: Option<u64>,
+    /// The first entry after that one which is still there.
+    leftover: Option<u64>,
     /// Whether the log was replaced by a snapshot whose last entry it did not have.
     is_replaced: bool,
 }
@@ -233,6 +235,10 @@ impl Checker<'_> {
     fn state(&mut self, node: &mut Node, step: usize, state: &State) {
         let (trace, now) = (self.trace, &mut node.now);
         let kept = state.log.as_ref().map_or(now.log.last().index, |change| change.kept);
+        let leftover = state.log.as_ref().and_then(|change| {
+            let is_left = |index: &u64| change.stored_entry(*index) == now.log.entry(*index);
+            (kept + 2..=change.last_index().min(now.log.last().index)).find(is_left)
+        });
         let change = Change {
             step,
             state,
@@ -244,6 +250,7 @@ impl Checker<'_> {
             old_base: now.log.base(),
             kept,
             removed_term: now.log.term_at(kept + 1),
+            leftover,
             is_replaced: state.log.as_ref().is_some_and(|change| !now.log.holds(change.base)),
         };
         if let Some(change) = &state.log {

@@ -244,6 +244,21 @@ fn follower_may_drop_old_entries_only_if_its_leader_lacks_them() {
 }
 
 #[test]
+fn entries_that_stay_after_a_conflict_are_not_blamed_on_their_old_request() {
+    let script = |log| {
+        format!(
+            r#"1 state 1 follower "log":[]
+            1 recv 2 AppendEntries 1 "prevLogIndex":0,"entries":[1,1,1]
+            1 state 2 follower "log":[1,1,1]
+            1 recv 3 AppendEntries 2 "prevLogIndex":1,"prevLogTerm":1,"entries":[2]
+            1 state 2 follower "log":{log}"#
+        )
+    };
+    assert_verdict(None, &script("[1,2]"));
+    assert_verdict(Some(Rule::Truncate), &script("[1,2,1]!"));
+}
+
+#[test]
 fn false_success_is_a_violation_unless_the_leader_is_seen_to_ignore_it() {
     let script = |before, after| {
         format!(

@@ -306,6 +306,19 @@ impl Follower {
     }
 
     fn check_entry(&self, now: &Current, change: &Change<'_>, id: EntryId) -> Verdict {
+        let verdict = self.check_offer(now, change, id);
+        // The comparison of two states shows such an entry as new, but no request has brought it.
+        if verdict.is_err() && change.leftover == Some(id.index) {
+            let what = format!(
+                "replaced entry {}, but kept {id}. The entries after a conflict must go too.",
+                change.kept + 1
+            );
+            return broken(Rule::Truncate, self.latest_request, what);
+        }
+        verdict
+    }
+
+    fn check_offer(&self, now: &Current, change: &Change<'_>, id: EntryId) -> Verdict {
         let Some(&Offer { prev_term: Some(prev_term), term, step }) =
             self.offers.get(&(id.index, id.term))
         else {
