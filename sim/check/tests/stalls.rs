@@ -549,6 +549,18 @@ fn former_leader_whose_timer_is_stopped_is_named_where_it_stepped_down() {
 }
 
 #[test]
+fn former_leader_that_only_refuses_is_named_at_both_places() {
+    let mut cluster = Cluster::with_leader(true);
+    cluster.add(r#"1 state 3 follower "at":"stepDown""#);
+    cluster.repeat(60, |cluster| {
+        cluster.add(r#"1 recv 3 RequestVote 3 "lastLogIndex":0"#);
+        cluster.add(r#"1 send 3 RequestVoteReply 3 "voteGranted":false,"at":"refuse""#);
+    });
+    let text = cluster.assert_cause("", Some(Cause::NoTimeout));
+    assert!(text.contains("[stepDown]") && text.contains("[refuse]"), "{text}");
+}
+
+#[test]
 fn next_index_is_at_most_one_past_the_log() {
     for (index, expected) in [(2, &[][..]), (3, &[Cause::NextIndexPastLog])] {
         let mut cluster = Cluster::with_leader(true);

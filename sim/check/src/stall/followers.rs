@@ -91,6 +91,15 @@ impl Wait {
     fn report(&self, moment: &Moment<'_>, elapsed_ms: f64, findings: &mut Findings<'_>) {
         let is_busy = self.refusals >= REFUSALS_MIN;
         let (step, related, reason) = match (self.stepped_down, self.latest_refusal) {
+            // The trace cannot tell the two mistakes apart, so it names the places of both.
+            (Some(stepped_down), Some(step)) if is_busy => {
+                let reason = format!(
+                    "Since it stepped down, it has only refused {} requests, so its election \
+                     timer has not been started again, or a refusal resets it.",
+                    self.refusals
+                );
+                (step, Some(stepped_down), reason)
+            }
             (Some(step), _) => {
                 (step, None, "Its election timer has not fired since it stepped down.".to_owned())
             }
