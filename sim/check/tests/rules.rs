@@ -187,6 +187,17 @@ fn skipped_entry_is_found_by_its_command_or_because_another_node_applies_it() {
 }
 
 #[test]
+fn no_op_is_not_skipped_because_another_node_applies_a_different_entry_in_its_place() {
+    let script = r#"1 state 2 follower "commitIndex":3,"log":[1,2,{"term":2,"command":"b"}]
+        1 apply "index":1
+        1 apply "index":3,"command":"b"
+        2 state 2 follower "commitIndex":2,"log":[1,{"term":1,"command":"a"}]!
+        2 apply "index":1
+        2 apply "index":2,"command":"a""#;
+    assert_verdict(Some(Rule::StateMachineSafety), script);
+}
+
+#[test]
 fn snapshot_moves_the_state_machine_forward_but_never_back() {
     let start = r#"2 state 1 follower "commitIndex":9
         2 apply "index":1
@@ -230,6 +241,21 @@ fn follower_may_drop_old_entries_only_if_its_leader_lacks_them() {
     assert_verdict(None, &script("[1]", "[1,1]"));
     assert_verdict(Some(Rule::Truncate), &script("[1,1]", "[1,1]"));
     assert_verdict(Some(Rule::Truncate), &script("[1]", "[1,2]"));
+}
+
+#[test]
+fn entries_that_stay_after_a_conflict_are_not_blamed_on_their_old_request() {
+    let script = |log| {
+        format!(
+            r#"1 state 1 follower "log":[]
+            1 recv 2 AppendEntries 1 "prevLogIndex":0,"entries":[1,1,1]
+            1 state 2 follower "log":[1,1,1]
+            1 recv 3 AppendEntries 2 "prevLogIndex":1,"prevLogTerm":1,"entries":[2]
+            1 state 2 follower "log":{log}"#
+        )
+    };
+    assert_verdict(None, &script("[1,2]"));
+    assert_verdict(Some(Rule::Truncate), &script("[1,2,1]!"));
 }
 
 #[test]

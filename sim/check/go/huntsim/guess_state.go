@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A trueLog is the log of the probe's last leader. It is nil if the log cannot be read.
@@ -54,6 +55,7 @@ func (l *layout) guessState() *trueLog {
 	l.Term = l.answer(numberQuestion("currentTerm", "Raft", partMessages, states, terms))
 	l.guessRole(states)
 	l.guessVote(states)
+	l.guessTimer(states)
 	if !l.HasLog {
 		return nil
 	}
@@ -61,11 +63,7 @@ func (l *layout) guessState() *trueLog {
 	if log == nil {
 		return nil
 	}
-	commits := []clue{{seen.initial, 0}}
-	for _, it := range settled() {
-		commits = append(commits, clue{it.record, log.end(it.reign)})
-	}
-	l.Commit = l.answer(numberQuestion("commitIndex", "Raft", "commitIndex", states, commits).ofIndex().onlyByName())
+	l.guessCommit(states, log)
 	l.Match, l.Next = l.guessProgress("matchIndex", 0, log), l.guessProgress("nextIndex", 1, log)
 	if l.HasSnapshots {
 		l.guessSnapshot(log)
@@ -112,9 +110,13 @@ func (l *layout) guessRole(states []*record) {
 		return
 	}
 	l.HasLeaderID, l.Roles = isID(l.Role.Path), rolesIn(l.Role.Path)
+	records := slices.Clip(states)
+	for _, it := range seen.calls {
+		records = append(records, it.sender)
+	}
 	for _, role := range roleNames {
 		for _, value := range world.settings.Names[role] {
-			l.Roles[givenKey(value)] = role
+			l.Roles[givenKey(role, value, keysAt(l.Role.Path, records))] = role
 		}
 	}
 }
@@ -134,6 +136,20 @@ func (l *layout) guessVote(states []*record) {
 		return vote(seen.initial) == -1 && all(winningRequests(), hasVoted) && all(seen.samples, isGone)
 	}
 	l.Vote = l.answer(q)
+}
+
+// guessTimer finds the timer or the time that a follower keeps close to the present.
+func (l *layout) guessTimer(states []*record) {
+	q := question{variable: "electionTimer", records: states, paths: pathsIn(states, timersOf), isEvident: always}
+	followers := where(seen.samples, func(it sample) bool { return it.reign != nil && !it.isLeader })
+	q.fits = func(path string, _ int) bool {
+		return all(followers, func(it sample) bool {
+			distance, ok := it.timers[path]
+			// The time of the last heartbeat is in the past, but that of the last election is more so.
+			return ok && distance > -500*time.Millisecond && distance < silenceMax
+		})
+	}
+	l.Timer = l.answer(q)
 }
 
 // guessLog finds the list that has the commands, and the terms that go with them.
@@ -227,6 +243,23 @@ func commandsIn(r *record) []int {
 		}
 	}
 	return nil
+}
+
+func (l *layout) guessCommit(states []*record, log *trueLog) {
+	commits := []clue{{seen.initial, 0}}
+	for _, it := range settled() {
+		commits = append(commits, clue{it.record, log.end(it.reign)})
+		if it.isLeader && it.reign.ahead != nil {
+			commits = append(commits, clue{it.reign.ahead, log.end(it.reign) + commandsAhead})
+		}
+	}
+	q := numberQuestion("commitIndex", "Raft", "commitIndex", states, commits).ofIndex()
+	// If entries go through a queue, lastApplied keeps up even while the service does not read.
+	q.isEvident, q.hasLookalikes = nil, true
+	q.paths = where(q.paths, func(path string) bool {
+		return !matches(`.*appl.*`, nameOf(path)) || isGiven(q.variable, path)
+	})
+	l.Commit = l.answer(q)
 }
 
 // guessProgress finds the list in which a leader at rest has the end of each log, plus `beyond`.

@@ -15,7 +15,7 @@ type layout struct {
 	// Whether it saves a snapshot in a form of its own, which only it can give to the service.
 	WrapsSnapshot bool
 
-	Lock, Term, Vote, Role, Commit *field
+	Lock, Timer, Term, Vote, Role, Commit *field
 	// The role for each key of the field. Any other key stands for a follower, or for a leader if
 	// the probe has never seen one.
 	Roles map[string]string
@@ -38,6 +38,8 @@ type layout struct {
 	// By the names of their handlers.
 	RPCs map[string]*rpc
 	Gaps []gap
+	// The variables that are read from a field with an unusual name, as arguments of --name.
+	Guesses []string
 }
 
 // A gap is something that the hunt cannot read.

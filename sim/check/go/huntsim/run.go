@@ -103,7 +103,6 @@ func Run(t *testing.T, makeRaft any, constants map[string]any, directories []str
 	scheduler.random, w.network, Random = fork(), fork(), fork()
 	oldrand.Seed(timing.Int64())
 	cryptorand.Reader = oldrand.New(oldrand.NewSource(timing.Int64()))
-	log.SetOutput(labOutput{})
 	debug.SetMaxStack(32 << 20)
 	debug.SetGCPercent(800)
 
@@ -113,12 +112,15 @@ func Run(t *testing.T, makeRaft any, constants map[string]any, directories []str
 		w.began = time.Now()
 		w.nodes = make([]*node, oneOf(planner, 3, 3, 5))
 		scheduler.hasReady = make(chan struct{}, 1)
-		if w.isProbe {
-			w.nodes = make([]*node, 3)
-			spawn(nil, probe)
-		} else {
-			spawn(nil, func() { direct(planner) })
-		}
+		finishInitialization(func() {
+			log.SetOutput(labOutput{})
+			if w.isProbe {
+				w.nodes = make([]*node, 3)
+				spawn(nil, probe)
+			} else {
+				spawn(nil, func() { direct(planner) })
+			}
+		})
 		schedule()
 	})
 }
@@ -146,7 +148,11 @@ func (w *cluster) handlerNamed(name string) *handler {
 }
 
 func elapsed() string {
-	return fmt.Sprintf("%.2f s", time.Since(world.began).Seconds())
+	return timeOf(time.Now())
+}
+
+func timeOf(moment time.Time) string {
+	return fmt.Sprintf("%.2f s", moment.Sub(world.began).Seconds())
 }
 
 // within waits for a condition, and reports whether it has come true.
@@ -248,9 +254,11 @@ func giveUp(what string) {
 			n.writeState()
 		}
 	}
+	for _, n := range reachable() {
+		n.explainTimeout()
+	}
 	if len(reachable()) < len(world.nodes) {
 		what = strings.Replace(what, "all nodes", "the nodes", 1) + " in a majority that is connected"
 	}
-	advise("Begin with the first remark below, or else with how the run ends.")
 	fail("%s within %v after the last fault", what, recoveryTimeMax)
 }

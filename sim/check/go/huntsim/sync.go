@@ -71,7 +71,9 @@ func (m *RWMutex) acquire(isShared bool) {
 	}
 	task.waitsForLock = true
 	task.charge(lockWork)
-	task.Dawdle()
+	if task.node != nil {
+		task.dawdle(task.locks == 0 || task.risksDeadlockAt(m))
+	}
 	task.isPassing = true
 	for !m.try(isShared) {
 		if !isShared {
@@ -83,6 +85,18 @@ func (m *RWMutex) acquire(isShared bool) {
 		}
 	}
 	task.waitsForLock, task.isPassing = false, false
+}
+
+// risksDeadlockAt reports whether the task takes a lock that it has, or two locks that have also been
+// taken in the opposite order. A delay then lets the goroutine come that completes the deadlock.
+func (t *Task) risksDeadlockAt(next *RWMutex) (isRisky bool) {
+	for _, held := range t.node.holds {
+		if held.task == t {
+			t.node.lockOrders[[2]*RWMutex{held.lock, next}] = true
+			isRisky = isRisky || t.node.lockOrders[[2]*RWMutex{next, held.lock}]
+		}
+	}
+	return isRisky
 }
 
 // try always succeeds outside a task, where nothing else runs.
@@ -207,7 +221,8 @@ func (w *WaitGroup) Done() {
 
 func (w *WaitGroup) Go(body func()) {
 	w.Add(1)
-	spawn(Current().node, func() {
+	Go(func(begin func()) {
+		begin()
 		body()
 		w.Done()
 	})
@@ -217,21 +232,4 @@ func (w *WaitGroup) Wait() {
 	if w.count > 0 {
 		w.waiting.wait()
 	}
-}
-
-// Once stands for sync.Once.
-type Once struct {
-	hasBegun bool
-	running  WaitGroup
-}
-
-func (o *Once) Do(body func()) {
-	if o.hasBegun {
-		o.running.Wait()
-		return
-	}
-	o.hasBegun = true
-	o.running.Add(1)
-	defer o.running.Done()
-	body()
 }

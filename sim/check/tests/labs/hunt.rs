@@ -47,6 +47,16 @@ fn bugs_of_the_tuning_are_found() {
 
 #[test]
 #[ignore = "needs Go"]
+fn deadline_that_is_put_off_is_named_like_a_timer() {
+    let report = Lab::new("timer", "classic", &["former-leader-has-no-timer"]).hunt("--for 10m");
+    let details = report["hunt"]["details"].to_string();
+    for part in ["election timer (deadline)", "runs out only at", "in becomeLeader"] {
+        assert!(details.contains(part), "{details}");
+    }
+}
+
+#[test]
+#[ignore = "needs Go"]
 fn safe_mistakes_earn_a_remark() {
     assert_eq!(hunt_bugs("Safe", "1m"), [""; 0]);
 }
@@ -88,6 +98,8 @@ fn correct_labs_with_other_habits_get_no_finding() {
 fn what_cannot_be_read_is_left_out_and_accuses_nobody() {
     for (edit, reason) in [
         ("has-a-commit-index-that-means-something-else", "commitIndex contradicts a run without"),
+        ("has-only-a-misleading-name-for-commits", "such as: safe."),
+        ("queues-what-it-calls-committed", "both lastCommitted and safe could be it"),
         ("hides-its-snapshot-index", "--name snapshotIndex=FIELD"),
     ] {
         let report = Lab::new("gap", "classic", &[edit]).hunt("--for 3s");
@@ -95,6 +107,32 @@ fn what_cannot_be_read_is_left_out_and_accuses_nobody() {
         assert!(report["verdict"] == "ok" && hunt["seed"].is_null(), "{report}");
         assert!(hunt["leftOut"]["reasons"].to_string().contains(reason), "{report}");
     }
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn name_that_the_lab_does_not_have_is_refused() {
+    let lab = Lab::new("typo", "classic", &[]);
+    for (name, expected) in [
+        ("leader=Typo", "'Typo' is neither a constant of the lab nor a value"),
+        ("leader=leader", "Did you mean Leader?"),
+        ("success=Success:Yes", "'Yes' is neither a constant of the lab nor a value"),
+        ("votedfor=votedFor", "Did you mean votedFor?"),
+    ] {
+        let report = lab.hunt(&format!("--seed 1 --name {name}"));
+        assert!(report["message"].as_str().is_some_and(|it| it.contains(expected)), "{report}");
+    }
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn hint_is_printed_once_and_can_be_pasted_into_a_shell() {
+    let lab = Lab::new("hint", "classic", &["keeps-unusual-names-for-each-peer"]);
+    let output = lab.raft_check("--for 1s");
+    let text = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
+    assert_eq!(text.matches("such as: 'others[].has'").count(), 1, "{text}");
+    let report = lab.hunt("--seed 1 --name matchIndex=others[].has");
+    assert_eq!(report["hunt"]["leftOut"]["rules"], json!([]), "{report}");
 }
 
 #[test]

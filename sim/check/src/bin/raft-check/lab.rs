@@ -26,12 +26,14 @@ const SOURCES: &[(&str, &str)] = &sources![
     "huntsim/guess.go",
     "huntsim/guess_messages.go",
     "huntsim/guess_state.go",
+    "huntsim/initialization.go",
     "huntsim/layout.go",
     "huntsim/library.go",
     "huntsim/messages.go",
     "huntsim/names.go",
     "huntsim/network.go",
     "huntsim/node.go",
+    "huntsim/once.go",
     "huntsim/patience.go",
     "huntsim/places.go",
     "huntsim/probe.go",
@@ -41,7 +43,9 @@ const SOURCES: &[(&str, &str)] = &sources![
     "huntsim/service.go",
     "huntsim/state.go",
     "huntsim/sync.go",
-    "huntsim/task.go"
+    "huntsim/task.go",
+    "huntsim/timeout.go",
+    "huntsim/timers.go"
 ];
 
 /// A run without faults that breaks this many rules has more likely been misread.
@@ -121,6 +125,19 @@ impl<'a> Lab<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The names that the student has given, and the unusual ones that the probe has chosen, each
+    /// as VARIABLE=NAME.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (variable, given) in &self.options.names {
+            let used = given.iter().filter(|name| *name != "none");
+            names.extend(used.map(|name| format!("{variable}={name}")));
+        }
+        let guesses = self.findings["Guesses"].as_array().into_iter().flatten();
+        names.extend(guesses.filter_map(Value::as_str).map(str::to_owned));
+        names
     }
 
     /// The parts of Raft, and whether the lab has each.
