@@ -235,8 +235,8 @@ fn try_gateway(address: &str, intruder: &Intruder) {
         let body = match path {
             // A refused watch leaves its stream open, so `try_grpc` covers it.
             "watch" | "auth/authenticate" => continue,
-            // Anyone may ask, but a forged token is refused.
-            "auth/status" if intruder.reason != AuthError::InvalidToken => continue,
+            // As from etcd 3.7 on, anyone may ask whether a log-in is needed.
+            "auth/status" => continue,
             "lease/grant" | "cluster/member/list" | "maintenance/status" if intruder.is_user() => {
                 continue;
             }

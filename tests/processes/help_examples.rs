@@ -13,12 +13,18 @@ use std::process::Command;
 const SHELL: &str = r#"
 run() {
     "$TIMEOUT" --kill-after 5 0.5 "$PROGRAMS/$@" 2> error
-    if [[ $? == 2 && $(< error) != *"no terminal"* ]]; then echo "$*: $(< error)" >> failures; fi
-    echo "$*" >> commands
+    if [[ $? == 2 && ! $(< error) =~ "no terminal"|"No such file" ]]; then
+        echo "$*: $(< error)" >> ../failures
+    fi
+    echo "$*" >> ../commands
 }
 raft-cli() { run raft-cli "$@"; }
 raft-kv() {
-    if [[ $# == 0 ]]; then set -- --cluster "localhost:${PORTS%%,*}"; fi
+    if [[ $# == 0 ]]; then set -- --id 1 --cluster "localhost:${PORTS%%,*}"; fi
+    # On the machine that it names, this node could be reached from others.
+    if [[ $1 == --id && $* == *.invalid* && $* != *--bind* ]]; then
+        set -- "$@" --bind "0.0.0.0:${PORTS%%,*}"
+    fi
     if [[ $1 == demo && $* != *--ports* ]]; then set -- "$@" --ports "$PORTS"; fi
     run raft-kv "$@"
 }
@@ -84,7 +90,7 @@ fn confine(script: &str, dir: &Path, ports: &[Port]) -> String {
         script = script.replace(&format!("PORT{number}."), &port.number().to_string());
     }
     for host in "db1 db2 db3 db4 db5 standby1 standby2 etcd1 etcd2".split(' ') {
-        script = script.replace(&format!("{host}:"), &format!("{host}.invalid:"));
+        script = script.replace(host, &format!("{host}.invalid"));
     }
     for folder in ["/etc/", "/var/", "/mnt/"] {
         script = script.replace(folder, &format!("{}{folder}", dir.display()));
@@ -95,18 +101,19 @@ fn confine(script: &str, dir: &Path, ports: &[Port]) -> String {
 #[test]
 fn no_example_is_a_usage_error() {
     let (cluster, ports) = (Cluster::start_with_size(1, 0), [(); 12].map(|()| Port::claim()));
-    let dir = cluster.dir().join("examples");
-    for (name, text) in FILES {
-        fs::create_dir_all(dir.join(name).parent().unwrap()).unwrap();
-        fs::write(dir.join(name), text).unwrap();
-    }
+    assert_eq!(cluster.cli(["set", "templates/page", "text"]).code, 0);
     let mut scripts = Vec::new();
     collect(&["raft-cli"], &mut scripts);
     collect(&["raft-kv"], &mut scripts);
 
     let three = Vec::from_iter(ports[..3].iter().map(|port| port.number().to_string()));
     let timeout = CommandOutput::run(Command::new("sh").args(["-c", "command -v timeout"])).stdout;
-    for script in &scripts {
+    for (number, script) in scripts.iter().enumerate() {
+        let dir = cluster.dir().join(format!("example-{number}"));
+        for (name, text) in FILES {
+            fs::create_dir_all(dir.join(name).parent().unwrap()).unwrap();
+            fs::write(dir.join(name), text).unwrap();
+        }
         let mut shell = Command::new("bash");
         shell.args(["-c", &format!("{SHELL}{}\nwait", confine(script, &dir, &ports))]);
         shell.current_dir(&dir).env_clear().env("HOME", &dir).env("TMPDIR", &dir);
@@ -122,7 +129,7 @@ fn no_example_is_a_usage_error() {
             output.stderr
         );
     }
-    let read = |name| fs::read_to_string(dir.join(name)).unwrap_or_default();
+    let read = |name| fs::read_to_string(cluster.dir().join(name)).unwrap_or_default();
     assert!(read("failures").is_empty(), "{}", read("failures"));
     assert!(read("commands").lines().count() > 150, "{}", read("commands"));
 }

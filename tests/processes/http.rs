@@ -237,7 +237,7 @@ fn page_from_an_allowed_origin_can_read_every_response() {
         "POST /v3/auth/user/add",
         r#"{"name": "root", "password": "pw"}"#,
     );
-    assert_eq!(cluster.cli(["--timeout=50", "auth", "enable"]).code, 0);
+    assert_eq!(cluster.cli(["auth", "enable"]).all(), (0, "OK\n", ""));
     let from = |origin: &str, line: &str, headers: &str| {
         let headers = format!("Origin: http://{origin}:3000\r\n{headers}");
         let (status, head, _) = call(cluster.address(1), line, headers.trim(), "");

@@ -27,7 +27,8 @@ fn joining_node_is_added_catches_up_and_becomes_a_voter() {
     let after = "  3 voters -> 4 voters: quorum 3, can lose 1\n  All nodes are up\n";
     let dry_run_output =
         format!("Dry run (node 4 at {address}: learner, becomes a voter once caught up)\n{after}");
-    assert_eq!(dry_run.all(), (0, dry_run_output.as_str(), ""));
+    let named = format!("This is the cluster at {}.\n", cluster.list());
+    assert_eq!(dry_run.all(), (0, dry_run_output.as_str(), named.as_str()));
     assert_eq!(members(&cluster).len(), 3);
     let add = cluster.cli(["member", "add", &address]);
     let done = dry_run_output.replace("Dry run", "OK");

@@ -16,12 +16,11 @@ set $app/a $1 --lease $ff
 delete $app/a
 delete $app/ --prefix
 apply $app/ $FILE --prune --yes
-edit $app/a
-undo $2..99 --under $app/ --overwrite --yes
-undo $2..99 --match $app/* --overwrite --yes
-undo $2..99 --exclude $other* --overwrite --yes
-undo $2..99 --namespace $shop --overwrite --yes
-undo $2..99 --by $ann --overwrite --yes
+undo $2.. --under $app/ --overwrite --yes
+undo $2.. --match $app/* --overwrite --yes
+undo $2.. --exclude $other* --overwrite --yes
+undo $2.. --namespace $shop --overwrite --yes
+undo $2.. --by $ann --overwrite --yes
 undo --resume $FILE --yes
 revert $app/ --prefix --revision $2 --yes
 revert $app/a --revision $2 --yes
@@ -62,7 +61,7 @@ const HARMLESS: [(&str, &str); 5] = [
          import-etcd manual completions",
     ),
     ("they have no argument", "txn init upgrade auth alarm"),
-    ("they need every argument, and write only their own key", "register elect bench"),
+    ("they need every argument, and write only their own key", "edit register elect bench"),
     ("they change no cluster", "certs"),
     (
         "their default destroys nothing, as the undo history outlasts a compaction",
@@ -97,26 +96,31 @@ fn unset_or_empty_variable_never_selects_more() {
     ok(&cluster, "user add ann --no-password");
     let before = bystanders(&cluster);
 
+    let mut successes = 0;
     for line in LINES.lines() {
         let words = Vec::from_iter(line.split(' '));
-        for omitted in (0..words.len()).filter(|index| words[*index].starts_with('$')) {
-            for replacement in [None, Some("")] {
-                let mut arguments = vec!["--timeout=50"];
-                for (index, word) in words.iter().enumerate() {
-                    match word.trim_start_matches('$') {
-                        _ if index == omitted => arguments.extend(replacement),
-                        "FILE" => arguments.push(file.to_str().unwrap()),
-                        word => arguments.push(word),
-                    }
+        let variables = (0..words.len()).filter(|index| words[*index].starts_with('$'));
+        let omissions = variables.flat_map(|index| [(Some(index), None), (Some(index), Some(""))]);
+        for (omitted, replacement) in omissions.chain([(None, None)]) {
+            // The address of a new member is tried until the timeout.
+            let timeout = if line.contains("localhost") { "0.2" } else { "50" };
+            let mut arguments = vec!["--timeout", timeout];
+            for (index, word) in words.iter().enumerate() {
+                match word.trim_start_matches('$') {
+                    _ if Some(index) == omitted => arguments.extend(replacement),
+                    "FILE" => arguments.push(file.to_str().unwrap()),
+                    word => arguments.push(word),
                 }
-                let output = cluster.cli(&arguments);
-                // A usage error comes before any request.
-                if output.code != 2 {
-                    assert_eq!(bystanders(&cluster), before, "{arguments:?}: {output:?}");
-                }
+            }
+            let output = cluster.cli(&arguments);
+            successes += usize::from(omitted.is_none() && output.code == 0);
+            // A usage error comes before any write.
+            if output.code != 2 {
+                assert_eq!(bystanders(&cluster), before, "{arguments:?}: {output:?}");
             }
         }
     }
+    assert!(successes >= 20, "only {successes} lines work with all their variables");
     assert_eq!(bystanders(&cluster), before);
     // The widest acts have a word of their own.
     assert_eq!(cli(&cluster, "recover writes 1 --yes").code, 2);

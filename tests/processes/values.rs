@@ -180,7 +180,7 @@ fn purge_needs_root_and_a_confirmation_and_names_the_node_that_it_has_not_reache
 
     cluster.kill(3);
     let purge = cli(&cluster, "purge --all --yes");
-    assert!(purge.code == 1 && purge.stderr.contains("the files of node 3;"), "{purge:?}");
+    assert!(purge.code == 1 && purge.stderr.contains("the files of node 3 "), "{purge:?}");
     assert_eq!([1, 2, 3].map(|id| has_secret(&cluster, id)), [false, false, true]);
     cluster.start_node(3);
     wait_until("the node has finished by itself", || !has_secret(&cluster, 3));

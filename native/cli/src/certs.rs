@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli certs init certs db1 db2 db3
-  raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs
+  raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs --data-dir data
   raft-cli --cluster db1:8001 --certs-dir certs status
   raft-cli certs client certs alice --out alice    # a directory to hand to alice
   raft-cli --certs-dir alice status                # it has her certificate and the addresses

@@ -59,7 +59,8 @@ Examples:
 const UPDATE_EXAMPLES: &str = "\
 Examples:
   raft-cli member update 3 db3:9001
-  raft-kv --id 3 --join db1:8001 --listen db3:9001     # then restart it there, with its data";
+  # Then restart the node there, with its data:
+  raft-kv --id 3 --join db1:8001 --listen db3:9001 --certs-dir certs --data-dir data";
 
 const LIST_EXAMPLES: &str = "\
 Examples:

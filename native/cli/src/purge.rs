@@ -112,8 +112,8 @@ pub(super) async fn run(
     let mut problems = Vec::new();
     if !unreached.is_empty() {
         problems.push(format!(
-            "the old bytes may still be in the files of {} (a node finishes by itself once it runs, \
-             has caught up and has disk space)",
+            "the old bytes may still be in the files of {} (a node finishes by itself once it \
+             runs, has caught up and has disk space)",
             list(&unreached)
         ));
     }

@@ -157,15 +157,23 @@ pub(super) async fn undo(args: UndoArgs, client: &Client, output: &Output) -> Re
         };
         let (runs, endless) = (&mut filter.revisions, Revision(u64::MAX));
         for (since, last) in span {
+            let is_period = matches!(
+                (since, last),
+                (Moment::Time(start), Some(Moment::Time(end))) if start <= end
+            );
             let first = resolve(since).await?.next();
             let last = if let Some(last) = last { resolve(last).await? } else { endless };
-            if last < first || runs.last().is_some_and(|run| first <= run.1) {
+            if last < first && is_period {
+                // Nothing was written in that time.
+                continue;
+            } else if last < first || runs.last().is_some_and(|run| first <= run.1) {
                 let advice = "give the earliest revision or time first";
                 return Err(CliError::usage(format!("a range is empty or out of order; {advice}")));
             }
             runs.push((first, last));
         }
-        let (first, last) = (runs[0].0, runs.last().map(|run| run.1).filter(|it| *it < endless));
+        let first = runs.first().ok_or_else(nothing_matches)?.0;
+        let last = runs.last().map(|run| run.1).filter(|it| *it < endless);
         let selection = Selection::new(Goal::Undo { first, last }, keys);
         Ok(Selection { filter, overwrites: overwrite, ..selection })
     };

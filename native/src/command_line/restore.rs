@@ -30,11 +30,12 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   On each machine, with the same file and list, and its own --id:
     raft-kv restore monday.backup --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data
-    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data --no-bootstrap
+    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data --no-bootstrap \\
+      --certs-dir certs
   From an archive, first on one machine, and then with the flags that it prints on the others:
     raft-kv restore s3://backups/db --time 2027-03-01T14:05:00Z --config node.toml
   For a node that runs with etcd's flags, with the values of those flags:
-    raft-kv restore etcd.db --name db1 --initial-cluster db1=https://db1:2380,... --data-dir data
+    raft-kv restore etcd.db --name db1 --initial-cluster db1=https://db1:2380 --data-dir data
   After members were replaced or added, with each node's own settings:
     raft-kv restore rescue.backup --config node.toml --replace --keep-members
   As a drill, while the cluster keeps running:
