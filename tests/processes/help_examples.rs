@@ -12,7 +12,10 @@ use std::process::Command;
 /// Records the usage errors of our programs. Any other program does nothing.
 const SHELL: &str = r#"
 run() {
-    "$TIMEOUT" --kill-after 5 0.5 "$PROGRAMS/$@" 2> error
+    # Many commands run until they are stopped. Those whose results are used later may finish.
+    local seconds=0.5
+    if [[ $2 == certs || $2$3 == leasegrant ]]; then seconds=50; fi
+    "$TIMEOUT" --kill-after 5 $seconds "$PROGRAMS/$@" 2> error
     if [[ $? == 2 && ! $(< error) =~ "no terminal"|"No such file" ]]; then
         echo "$*: $(< error)" >> ../failures
     fi
