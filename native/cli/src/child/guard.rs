@@ -79,10 +79,10 @@ async fn run(command_line: &[OsString]) -> Option<()> {
     };
     send(&reports, &Report::Started(main.as_raw_pid()));
     let guard = Guard {
-        state: State::Running { held_until: start.held_until },
+        state: State::Running { held_until: start.held_until, is_interrupted: false },
         policy: Policy { stop_signal, grace: start.grace },
         family: Family { main },
-        has_main: true,
+        status: None,
         reports,
     };
     guard.supervise(orders, changes).await;
@@ -103,8 +103,8 @@ struct Guard {
     state: State,
     policy: Policy,
     family: Family,
-    /// Whether the main process has yet to be reaped.
-    has_main: bool,
+    /// The wait status of the main process, once it has been reaped.
+    status: Option<i32>,
     reports: PipeWriter,
 }
 
@@ -131,12 +131,15 @@ impl Guard {
                 () = sleep(time) => self.tick(),
             }
         }
+        if let Some(status) = self.status {
+            send(&self.reports, &Report::Ended(status));
+        }
     }
 
     fn time_to_sleep(&self) -> Option<Duration> {
         match self.state {
-            State::Running { held_until }
-            | State::Paused { held_until }
+            State::Running { held_until, .. }
+            | State::Paused { held_until, .. }
             | State::Draining { held_until } => match held_until {
                 Duration::MAX => Some(Duration::MAX),
                 _ => Some(held_until.saturating_sub(since_boot()).min(SLEEP_MAX)),
@@ -158,12 +161,12 @@ impl Guard {
             } else if let Some(number) = status.stopping_signal() {
                 self.handle(Event::Paused(Signal::from_named_raw(number).unwrap_or(Signal::STOP)));
             } else {
-                self.has_main = false;
+                self.status = Some(status.as_raw());
                 self.handle(Event::Exited(status.as_raw()));
             }
         }
         let left = match self.state {
-            _ if self.has_main => Left::Main,
+            _ if self.status.is_none() => Left::Main,
             State::Stopping { scope, .. } | State::Killing { scope, .. }
                 if self.family.exists(scope) =>
             {

@@ -40,6 +40,8 @@ pub(super) enum Report {
     Paused(i32),
     /// The main process has ended by itself, with this wait status.
     Exited(i32),
+    /// The last report, with the main process's wait status, whatever has ended it.
+    Ended(i32),
 }
 
 pub(super) fn send(mut pipe: &PipeWriter, message: &impl Serialize) {

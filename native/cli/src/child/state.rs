@@ -6,12 +6,13 @@
 //! | State | Event | Signals | Next state |
 //! |---|---|---|---|
 //! | Running, Paused, Draining | A signal that does not ask to stop | It, to the main process | |
-//! | | SIGINT or SIGQUIT | It and SIGCONT, to all | |
-//! | | SIGTERM | It and SIGCONT, to all | Draining |
+//! | | SIGINT or SIGQUIT | It and SIGCONT, to all | The same, but *interrupted* |
+//! | | SIGTERM | The stop signal and SIGCONT, to all | Draining |
 //! | | The lease is renewed | | |
 //! | Running | The main process is stopped | | Paused |
 //! | Paused | The main process is continued | | Running |
 //! | Running, Paused | The main process exits | The stop signal, to the group | Stopping |
+//! | | It exits when interrupted, or dies of a stop | The stop signal, to all | Stopping |
 //! | Draining | The main process exits | | Stopping |
 //! | Running | An order to stop, or the lease ends | The stop signal, to all | Stopping |
 //! | Draining | The same | | Stopping |
@@ -25,6 +26,8 @@
 
 use super::signals::asks_to_stop;
 use rustix::process::Signal;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 /// How long to wait for processes that outlive SIGKILL, such as those of another user.
@@ -43,12 +46,15 @@ pub(super) struct Policy {
 pub(super) enum State {
     Running {
         held_until: Duration,
+        /// Whether it has got SIGINT or SIGQUIT, and has not ended yet.
+        is_interrupted: bool,
     },
     /// The main process is stopped, as by Ctrl-Z.
     Paused {
         held_until: Duration,
+        is_interrupted: bool,
     },
-    /// All have got SIGTERM. Many servers would take a second one as a demand to quit at once.
+    /// All have got the stop signal. Many servers would quit at once after a second one.
     Draining {
         held_until: Duration,
     },
@@ -115,8 +121,11 @@ pub(super) fn step(
     let kill = |scope| {
         (Killing { scope, give_up_at: now + KILL_TIMEOUT }, vec![Send(scope, Signal::KILL)])
     };
-    let held_until = match (state, event) {
-        (Running { held_until } | Paused { held_until } | Draining { held_until }, _) => held_until,
+    let (held_until, is_interrupted) = match (state, event) {
+        (Running { held_until, is_interrupted } | Paused { held_until, is_interrupted }, _) => {
+            (held_until, is_interrupted)
+        }
+        (Draining { held_until }, _) => (held_until, true),
         (Stopping { .. } | Killing { .. }, Event::Tick(Left::Nothing)) => return (Ended, vec![]),
         (Stopping { scope, kill_at }, Event::Tick(_)) if now >= kill_at => return kill(scope),
         // The main process is awaited for good, so that two never run side by side.
@@ -129,22 +138,28 @@ pub(super) fn step(
     };
     // The lease does not wait for a supervisor that is late.
     let stopping = |scope| Stopping { scope, kill_at: now.min(held_until) + policy.grace };
+    let updated = |held_until, is_interrupted| match state {
+        Running { .. } => Running { held_until, is_interrupted },
+        Paused { .. } => Paused { held_until, is_interrupted },
+        _ => Draining { held_until },
+    };
+    let tell_all = |signal| vec![Send(Scope::All, signal), Send(Scope::All, Signal::CONT)];
     match (state, event) {
-        (Running { .. }, Event::Renewed(held_until)) => (Running { held_until }, vec![]),
-        (Paused { .. }, Event::Renewed(held_until)) => (Paused { held_until }, vec![]),
-        (_, Event::Renewed(held_until)) => (Draining { held_until }, vec![]),
+        (_, Event::Renewed(held_until)) => (updated(held_until, is_interrupted), vec![]),
 
+        (_, Event::Signal(Signal::TERM)) => (Draining { held_until }, tell_all(policy.stop_signal)),
+        // Many programs go on after the other two, as a shell does after Ctrl-C.
         (_, Event::Signal(signal)) if asks_to_stop(signal) => {
-            // Many programs go on after the other two, as a shell does after Ctrl-C.
-            let next = if signal == Signal::TERM { Draining { held_until } } else { state };
-            (next, vec![Send(Scope::All, signal), Send(Scope::All, Signal::CONT)])
+            (updated(held_until, true), tell_all(signal))
         }
         // A worker would die of the signal that makes its server reload.
         (_, Event::Signal(signal)) => (state, vec![Send(Scope::Main, signal)]),
 
-        (Running { .. }, Event::Paused(by)) => (Paused { held_until }, vec![ReportPause(by)]),
+        (Running { .. }, Event::Paused(by)) => {
+            (Paused { held_until, is_interrupted }, vec![ReportPause(by)])
+        }
         (_, Event::Paused(by)) => (state, vec![ReportPause(by)]),
-        (Paused { .. }, Event::Continued) => (Running { held_until }, vec![]),
+        (Paused { .. }, Event::Continued) => (Running { held_until, is_interrupted }, vec![]),
         (_, Event::Continued) => (state, vec![]),
 
         (Draining { .. }, Event::Exited(status)) => {
@@ -152,7 +167,8 @@ pub(super) fn step(
         }
         // A command that ends by itself may have been run in order to start a daemon.
         (_, Event::Exited(status)) => {
-            let scope = if now < held_until { Scope::Group } else { Scope::All };
+            let is_voluntary = !is_interrupted && !has_died_of_stop(status);
+            let scope = if is_voluntary && now < held_until { Scope::Group } else { Scope::All };
             (stopping(scope), vec![Send(scope, policy.stop_signal), ReportExit(status)])
         }
 
@@ -164,6 +180,11 @@ pub(super) fn step(
             (stopping(Scope::All), vec![Send(Scope::All, policy.stop_signal)])
         }
     }
+}
+
+/// A command that has the terminal gets Ctrl-C from there, and only its wait status tells of that.
+fn has_died_of_stop(status: i32) -> bool {
+    ExitStatus::from_raw(status).signal().and_then(Signal::from_named_raw).is_some_and(asks_to_stop)
 }
 
 #[cfg(test)]

@@ -156,10 +156,16 @@ impl Child {
         send(&self.orders, &Order::Signal(signal.as_raw()));
     }
 
-    /// Stops whatever still runs, and waits for that.
-    pub(crate) async fn stop(mut self) {
+    /// Stops whatever still runs, and waits for that. Returns the command's [`exit_code`], unless
+    /// the guard has failed.
+    pub(crate) async fn stop(mut self) -> Option<u8> {
         drop(self.orders);
         finish(&mut self.guard, self.family).await;
+        loop {
+            if let Report::Ended(status) = self.reports.next().await? {
+                return Some(exit_code(ExitStatus::from_raw(status)));
+            }
+        }
     }
 }
 

@@ -23,7 +23,7 @@ struct Run {
 impl Run {
     fn new() -> Self {
         Self {
-            state: State::Running { held_until: LEASE },
+            state: State::Running { held_until: LEASE, is_interrupted: false },
             now: Duration::ZERO,
             events: Vec::new(),
             actions: Vec::new(),
@@ -68,7 +68,8 @@ impl Run {
     }
 
     fn observe(&mut self, event: Event) {
-        let has_sigterm = self.events.contains(&Event::Signal(Signal::TERM));
+        let has_got = |signal| self.events.contains(&Event::Signal(signal));
+        let was_asked = has_got(Signal::TERM) || has_got(Signal::INT);
         let is_held = self.now < self.held_until;
         let mut scope = None;
         match event {
@@ -77,7 +78,7 @@ impl Run {
             Event::Continued => self.is_paused = false,
             Event::Exited(_) => {
                 self.has_exited = true;
-                scope = Some(if has_sigterm || !is_held { Scope::All } else { Scope::Group });
+                scope = Some(if was_asked || !is_held { Scope::All } else { Scope::Group });
             }
             Event::Tick(_) if is_held => {}
             Event::Stop | Event::Tick(_) => scope = Some(Scope::All),
@@ -172,6 +173,23 @@ fn only_the_main_process_is_awaited_for_good_after_sigkill() {
     let others = killed.after(SECOND, Event::Exited(7)).after(SECOND, Event::Tick(Left::Others));
     assert!(matches!(others.state, State::Killing { .. }));
     assert_eq!(others.after(KILL_TIMEOUT, Event::Tick(Left::Others)).state, State::Ended);
+}
+
+#[test]
+fn death_by_a_key_of_the_terminal_stops_all() {
+    for signal in [Signal::INT, Signal::QUIT] {
+        let exit = Event::Exited(signal.as_raw());
+        let (_, actions) = step(Run::new().state, exit, SECOND, POLICY);
+        assert_eq!(actions[0], Action::Send(Scope::All, Signal::TERM));
+    }
+}
+
+#[test]
+fn sigterm_is_passed_on_as_the_stop_signal() {
+    let policy = Policy { stop_signal: Signal::QUIT, ..POLICY };
+    let (state, actions) = step(Run::new().state, Event::Signal(Signal::TERM), SECOND, policy);
+    assert_eq!(state, State::Draining { held_until: LEASE });
+    assert_eq!(actions, [Signal::QUIT, Signal::CONT].map(|it| Action::Send(Scope::All, it)));
 }
 
 #[test]
