@@ -62,7 +62,8 @@ fn refuse_spelled_numbers(arguments: &[Value]) -> Result<(), Error> {
     {
         return Err(invalid("as text, 9 is more than 10; write `| map('int')` before this filter"));
     }
-    Ok(())
+    let elements = Vec::from_iter(list.try_iter()?);
+    elements.array_windows().try_for_each(|[left, right]| conversion::check_text_order(left, right))
 }
 
 fn add_tests(environment: &mut Environment<'static>) {

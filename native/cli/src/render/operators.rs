@@ -5,7 +5,8 @@
 //! through a filter, run the operator, and jump back.
 
 use super::conversion::{self, Operation};
-use minijinja::machinery::{Instruction, Instructions};
+use minijinja::machinery::{Instruction, Instructions, Token, tokenize};
+use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, Value};
 
 /// The filters have names that no template can write.
@@ -38,6 +39,24 @@ pub(super) fn add_filters(environment: &mut Environment<'_>) {
             conversion::operands(operation, &left, &right).map(|[left, right]| vec![right, left])
         });
     }
+}
+
+/// Writes each literal text as the slice `'text'[:]`. MiniJinja's compiler would otherwise work out
+/// `'10' > 50` by its own rules, and leave no operator to [`rewrite`].
+pub(super) fn hide_constants(source: &str, syntax: SyntaxConfig) -> String {
+    let is_text = |token: &Token<'_>| matches!(token, Token::Str(_) | Token::String(_));
+    let tokens = Vec::from_iter(tokenize(source, false, syntax).map_while(Result::ok));
+    let mut result = String::new();
+    let mut copied = 0;
+    for [(token, span), (next, _)] in tokens.array_windows() {
+        // Adjacent literals are one text, and `'0' * 8` is meant to repeat it.
+        if is_text(token) && !is_text(next) && !matches!(next, Token::Mul) {
+            let end = span.end_offset as usize;
+            result.extend([&source[copied..end], "[:]"]);
+            copied = end;
+        }
+    }
+    result + &source[copied..]
 }
 
 pub(super) fn rewrite(instructions: &mut Instructions<'_>) {

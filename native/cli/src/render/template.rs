@@ -54,21 +54,20 @@ impl Template {
 
     /// Checks the syntax.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        self.compile().map(drop)
+        self.compile(&self.source).map(drop)
     }
 
-    fn compile(&self) -> Result<CodeGenerator<'_>, Failure> {
-        let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
-        let syntax = syntax.expect("the delimiters are the default ones");
-        let tree = machinery::parse(&self.source, &self.name, syntax)
+    fn compile<'a>(&'a self, source: &'a str) -> Result<CodeGenerator<'a>, Failure> {
+        let tree = machinery::parse(source, &self.name, syntax())
             .map_err(|error| Failure::Syntax(format!("{error}; correct the template")))?;
-        let mut generator = CodeGenerator::new(&self.name, &self.source);
+        let mut generator = CodeGenerator::new(&self.name, source);
         generator.compile_stmt(&tree);
         Ok(generator)
     }
 
     pub(super) fn render(&self, keys: &Keys, prefix: &[u8]) -> Result<String, Failure> {
-        let (mut main, mut blocks) = self.compile()?.finish();
+        let source = operators::hide_constants(&self.source, syntax());
+        let (mut main, mut blocks) = self.compile(&source)?.finish();
         operators::rewrite(&mut main);
         blocks.values_mut().for_each(operators::rewrite);
 
@@ -92,6 +91,11 @@ impl Template {
             None => Failure::Other(format!("{error}; correct the keys or the template")),
         })
     }
+}
+
+fn syntax() -> SyntaxConfig {
+    let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
+    syntax.expect("the delimiters are the default ones")
 }
 
 fn environment() -> Environment<'static> {
@@ -203,6 +207,16 @@ mod tests {
             "keys.on and keys.ten and keys.off != '' and keys.a != 0 and keys.ten != '010'",
             "keys['web/1'] < 'i' and keys.a + keys.ten == keys.a ~ 10 and keys.a * 1 == keys.a",
             "[keys.a, ''] | select | list == [keys.a]",
+            "keys.version.split('.') < [2, 0] and keys.version.split('.') > '1.9'.split('.')",
+            "[1] < keys.version.split('.') <= [1, 10] and [1, none] < [2, 'a']",
+            "[keys.ten] == [10] and {'a': [keys.ten]} == {'a': [10]} and [keys.ten] != [10, 1]",
+            "keys.ten in {10: 'a'} and 10 in {keys.ten: 'a'} and [keys.ten] in [[10]]",
+            "keys.ten not in {1: 'a'} and 'z' in keys and {keys.ten: 1} != {11: 1}",
+            "'x' in keys.list and 'y' not in keys.list and '8' in keys['web/1']",
+            "'2027-01-10' > '2026-12-31' and '2027-01-10T09:00' > '2027-01-09'",
+            "'512M' > '256M' and '3com' < 'm'",
+            "'10' < 50 and '10' == 10 and '1' \"0\" > '9' and ['10'] == [10] and '0' * 2 == '00'",
+            "'é\\n'.upper() is eq 'É\\n' and '0' | default(5, true) == 0",
         ] {
             assert_eq!(holds(condition), Ok(true), "{condition}");
             assert_eq!(holds(&format!("not ({condition})")), Ok(false), "{condition}");
@@ -224,6 +238,18 @@ mod tests {
             ("[{'a': keys.off}] | rejectattr('a') | list", "| bool"),
             ("keys.a | bool", "none of true"),
             ("keys.a > 50", "no number"),
+            ("'a' > 50", "no number"),
+            ("[keys.a] > [50]", "no number"),
+            ("keys.off or 5", "| default(5, true)"),
+            ("1 in keys.list", "fromjson"),
+            ("'8' in '[80,443]'", "fromjson"),
+            ("keys.get('missing') < 5", "none has no order"),
+            ("[keys.ten] > 5", "have an order"),
+            ("'512M' > '1024M'", "unit"),
+            ("keys.nine > '1024M'", "unit"),
+            ("'1G' > '2M'", "unit"),
+            ("'v1.9.0' > 'v1.10.0'", "version"),
+            ("['512M', '1024M'] | max", "unit"),
             ("keys.a is odd", "not a number"),
             ("keys.version > '1.9'", "versions"),
             ("keys.ten + keys.nine", "| int"),
