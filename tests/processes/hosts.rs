@@ -189,6 +189,59 @@ fn exec_reloads_the_main_process_and_restarts_all_after_its_own_file_has_gone() 
 }
 
 #[test]
+fn exec_starts_with_the_newest_keys_and_follows_none_after_a_signal_to_stop() {
+    let cluster = Cluster::start_with_size(1, 0);
+    ok(&cluster, &["set", "app/run", "a"]);
+    // The first command ignores SIGTERM, so its stop takes the whole grace.
+    let script = "trap 'echo stopping $RUN' TERM; echo started $RUN
+                  until [ -e done ]; do sleep 0.05; done";
+    let mut exec = spawn(&cluster, "exec app/ --restart -- sh -c", &[script]);
+    let printed = |text: &str| exec.lines.wait_for(text, |line| line == text);
+    printed("started a");
+    ok(&cluster, &["set", "app/run", "mistake"]);
+    printed("stopping a");
+    ok(&cluster, &["set", "app/run", "b"]);
+    printed("started b");
+
+    exec.signal(Signal::TERM);
+    printed("stopping b");
+    ok(&cluster, &["set", "app/run", "c"]);
+    save(&cluster, "done", "");
+    assert_eq!(exec.wait(), 0);
+    assert!(!exec.lines.all().concat().contains("mistake"));
+
+    fs::remove_file(cluster.dir().join("done")).unwrap();
+    let mut exec = spawn(&cluster, "exec app/ --restart -- sh -c", &[script]);
+    exec.lines.wait_for("the start", |line| line == "started c");
+    ok(&cluster, &["set", "app/run", "d"]);
+    exec.lines.wait_for("the restart", |line| line == "stopping c");
+    exec.signal(Signal::TERM);
+    save(&cluster, "done", "");
+    assert_eq!(exec.wait(), 0);
+}
+
+#[test]
+fn render_of_one_value_needs_only_the_permission_for_its_key() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    auth::enable(&mut cluster);
+    ok(&cluster, &["role", "grant", "own", "read", "tls/cert"]);
+    ok(&cluster, &["set", "tls/cert", "old"]);
+    let mut render = command(&cluster, "render tls/cert --value out");
+    let _render = Node::spawn(render.env("RAFT_USER", format!("ann:{PASSWORD}")));
+    wait_until("the first file", || read(&cluster, "out") == "old");
+    ok(&cluster, &["set", "tls/cert", "new"]);
+    wait_until("the next file", || read(&cluster, "out") == "new");
+}
+
+#[test]
+fn register_refuses_a_missing_certificate_unless_its_command_may_create_it() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let line = "register web up --check https://localhost --check-ca missing.pem";
+    assert_eq!(run(&cluster, line).code, 2);
+    assert_eq!(run(&cluster, &format!("{line} -- true")).code, 0);
+}
+
+#[test]
 fn register_follows_the_renewal_of_its_certificates() {
     let mut cluster = Cluster::with_size(1, 0);
     cluster.use_tls();

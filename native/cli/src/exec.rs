@@ -4,15 +4,16 @@ mod environment;
 
 use super::child::{self, Child, Event, Kind, Reaper, Signals, asks_to_stop, cannot_run};
 use super::error::CliError;
-use super::mirror::{self, Mirror};
+use super::mirror::{self, Mirror, Snapshot};
 use super::names::folder;
 use super::output::{Output, warn};
 use clap::{Args, ValueEnum};
 use environment::{Variables, variables};
-use raft_kv_client::{Bytes, Client};
+use raft_kv_client::{Bytes, Client, KeyRange};
 use rustix::process::Signal;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
+use std::pin::pin;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -33,7 +34,8 @@ pub(super) struct ExecArgs {
     /// Restart the command whenever a variable changes
     #[arg(long)]
     restart: bool,
-    /// The signal that stops the command for a restart. nginx finishes its requests after QUIT
+    /// The signal that stops the command, for a restart and in place of SIGTERM. nginx finishes its
+    /// requests after QUIT
     #[arg(long, value_name = "SIGNAL", default_value = "TERM")]
     #[arg(ignore_case = true, requires = "restart")]
     stop_signal: StopSignal,
@@ -75,7 +77,8 @@ pub(super) async fn run(args: ExecArgs, client: &Client, output: &Output) -> Res
         command.envs(variables);
         command
     };
-    let mut current = variables(&mirror::read(client, &prefix).await?.0, &prefix)?;
+    let range = KeyRange::Prefix(prefix.clone());
+    let mut current = variables(&mirror::read(client, &range).await?.0, &prefix)?;
     if !restart {
         let mut command = command(&current);
         let error = command.exec();
@@ -86,17 +89,19 @@ pub(super) async fn run(args: ExecArgs, client: &Client, output: &Output) -> Res
     let spawn = async |variables: &Variables| {
         Child::spawn(&command(variables), Kind::Service(stop_signal.into()), &reaper).await
     };
-    let mut mirror = Mirror::start(client, &prefix, *output);
+    let mut mirror = Mirror::start(client, &range, *output);
     let mut child = spawn(&current).await?;
-    // After a signal to stop, the command is not started again.
-    let mut stopped_by = None;
+    let valid = |snapshot: Snapshot| {
+        let result = variables(&snapshot.keys, &prefix).map_err(|error| error.message());
+        result.inspect_err(|it| warn(&format!("the command keeps its old variables: {it}"))).ok()
+    };
+    // After a signal to stop, its sender decides how long the command may take.
+    let mut is_stopping = false;
     let end = loop {
         tokio::select! {
             biased;
             signal = signals.next() => {
-                if asks_to_stop(signal) {
-                    stopped_by = Some(signal);
-                }
+                is_stopping |= asks_to_stop(signal);
                 child.forward(signal);
             }
             event = child.next() => match event {
@@ -104,22 +109,24 @@ pub(super) async fn run(args: ExecArgs, client: &Client, output: &Output) -> Res
                 Event::Exited(code) => break CliError::Exit(code),
                 Event::Failed(error) => break error,
             },
-            snapshot = mirror.changed() => match variables(&snapshot.keys, &prefix) {
-                Ok(next) if next == current => {}
-                Ok(next) => {
-                    let verb = if stopped_by.is_some() { "stopping" } else { "restarting" };
-                    output.info(&format!("The keys have changed; {verb} the command"));
-                    child.stop().await;
-                    if let Some(signal) = stopped_by.or(signals.take_stop()) {
-                        return Err(CliError::Exit(child::killed_by(signal.as_raw())));
+            snapshot = mirror.changed(), if !is_stopping => {
+                let Some(next) = valid(snapshot).filter(|next| *next != current) else { continue };
+                output.info("The keys have changed; restarting the command");
+                current = next;
+                // The change may be taken back while the old command stops.
+                let mut stopped = pin!(child.stop());
+                let code = loop {
+                    tokio::select! {
+                        code = &mut stopped => break code,
+                        snapshot = mirror.changed() => current = valid(snapshot).unwrap_or(current),
                     }
-                    child = spawn(&next).await?;
-                    current = next;
+                };
+                current = mirror.take_change().and_then(valid).unwrap_or(current);
+                if let Some(signal) = signals.take_stop() {
+                    return Err(CliError::Exit(code.unwrap_or(child::killed_by(signal.as_raw()))));
                 }
-                Err(error) => {
-                    warn(&format!("the command keeps its old variables: {}", error.message()));
-                }
-            },
+                child = spawn(&current).await?;
+            }
         }
     };
     child.stop().await;

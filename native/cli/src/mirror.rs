@@ -1,4 +1,4 @@
-//! A copy of the keys under a prefix that a watch keeps current, for `render` and `exec`.
+//! A copy of one key or of a prefix that a watch keeps current, for `render` and `exec`.
 
 use super::outage::{RETRY_DELAY, across_restores, is_outage, retry};
 use super::output::Output;
@@ -19,15 +19,23 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The values at one revision, by their keys without the prefix.
 pub(super) type Keys = Arc<BTreeMap<Bytes, Bytes>>;
 
-/// Reads the keys under `prefix` once.
-pub(super) async fn read(client: &Client, prefix: &Bytes) -> Result<(Keys, Revision), ClientError> {
-    let (items, revision) = client.list(KeyRange::Prefix(prefix.clone())).await?;
-    let entries = items.into_iter().filter_map(|item| Some((name(prefix, &item), item.value?)));
+/// Reads the keys in `range` once.
+pub(super) async fn read(
+    client: &Client,
+    range: &KeyRange,
+) -> Result<(Keys, Revision), ClientError> {
+    let (items, revision) = client.list(range.clone()).await?;
+    let entries = items.into_iter().filter_map(|item| Some((name(range, &item), item.value?)));
     Ok((Arc::new(entries.collect()), revision))
 }
 
-fn name(prefix: &[u8], item: &Item) -> Bytes {
-    item.key.slice(prefix.len()..item.key.len())
+fn name(range: &KeyRange, item: &Item) -> Bytes {
+    match range {
+        KeyRange::Key(start) | KeyRange::Prefix(start) => {
+            item.key.slice(start.len()..item.key.len())
+        }
+        _ => item.key.clone(),
+    }
 }
 
 /// A prefix at one revision.
@@ -42,21 +50,21 @@ pub(super) struct Snapshot {
 impl Snapshot {
     pub(super) async fn read(
         client: &Client,
-        prefix: &Bytes,
+        range: &KeyRange,
     ) -> Result<(Self, Revision), ClientError> {
-        let (keys, revision) = read(client, prefix).await?;
-        let is_used = !keys.is_empty() || has_history(client, prefix, revision).await?;
+        let (keys, revision) = read(client, range).await?;
+        let is_used = !keys.is_empty() || has_history(client, range, revision).await?;
         Ok((Self { keys, is_used }, revision))
     }
 }
 
-/// Whether the cluster remembers a change under `prefix`, up to the revision `until`.
+/// Whether the cluster remembers a change in `range`, up to the revision `until`.
 async fn has_history(
     client: &Client,
-    prefix: &Bytes,
+    range: &KeyRange,
     until: Revision,
 ) -> Result<bool, ClientError> {
-    let mut query = ChangeQuery::new(KeyRange::Prefix(prefix.clone()), None);
+    let mut query = ChangeQuery::new(range.clone(), None);
     query.until = Some(until);
     loop {
         let page: ChangePage = match client.call(Read::Changes(query.clone())).await {
@@ -81,13 +89,13 @@ pub(super) struct Mirror {
 }
 
 impl Mirror {
-    /// Starts to follow `prefix`, through any outage or refusal. The first change is the first
+    /// Starts to follow `range`, through any outage or refusal. The first change is the first
     /// complete list.
-    pub(super) fn start(client: &Client, prefix: &Bytes, output: Output) -> Self {
+    pub(super) fn start(client: &Client, range: &KeyRange, output: Output) -> Self {
         let (sender, state) = watch::channel(Snapshot::default());
-        let (client, prefix) = (client.clone(), prefix.clone());
+        let (client, range) = (client.clone(), range.clone());
         tokio::spawn(async move {
-            across_restores(client, output, |client| follow(client, &prefix, &sender, output)).await
+            across_restores(client, output, |client| follow(client, &range, &sender, output)).await
         });
         Self { state, pause: Duration::ZERO }
     }
@@ -106,17 +114,23 @@ impl Mirror {
         }
         self.state.borrow_and_update().clone()
     }
+
+    /// Like [`Mirror::changed`], for a change that has already arrived, and without a pause.
+    pub(super) fn take_change(&mut self) -> Option<Snapshot> {
+        let latest = self.state.borrow_and_update();
+        latest.has_changed().then(|| latest.clone())
+    }
 }
 
 async fn follow(
     client: Client,
-    prefix: &Bytes,
+    range: &KeyRange,
     state: &watch::Sender<Snapshot>,
     output: Output,
 ) -> Infallible {
     let subscribe = || async {
-        let (snapshot, revision) = Snapshot::read(&client, prefix).await?;
-        let all = Watch::new(KeyRange::Prefix(prefix.clone()));
+        let (snapshot, revision) = Snapshot::read(&client, range).await?;
+        let all = Watch::new(range.clone());
         let watcher = client.watch(Watch { from_revision: Some(revision.next()), ..all }).await?;
         Ok((snapshot, watcher))
     };
@@ -129,7 +143,7 @@ async fn follow(
                     snapshot.is_used |= !changes.is_empty();
                     let keys = Arc::make_mut(&mut snapshot.keys);
                     for change in changes {
-                        match (name(prefix, &change.item), change.item.value) {
+                        match (name(range, &change.item), change.item.value) {
                             (name, Some(value)) => keys.insert(name, value),
                             (name, None) => keys.remove(&name),
                         };

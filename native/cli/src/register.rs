@@ -65,6 +65,12 @@ pub(super) async fn run(
     let mut signals = Signals::install()?;
     let reaper = Reaper::start()?;
     let check = args.check.map(|it| Check::new(it, args.check_ca, &reaper)).transpose()?;
+    // A command may create its certificate when it starts.
+    if let Some(Check::HttpsTrusting(file, _)) = &check
+        && args.command.is_empty()
+    {
+        https::trusting(file).map_err(CliError::usage)?;
+    }
     let mut child = match child::command(&args.command) {
         Some(command) => Some(Child::spawn(&command, Kind::Service(Signal::TERM), &reaper).await?),
         None => None,

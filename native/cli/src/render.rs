@@ -160,9 +160,9 @@ fn unwritable(path: &Path, error: &io::Error) -> CliError {
 ///
 /// # Errors
 /// The cluster refuses the first read. The prefix or the user is likely to be mistyped then.
-async fn connect(client: &Client, prefix: &Bytes, output: Output) -> Result<Client, ClientError> {
+async fn connect(client: &Client, keys: &KeyRange, output: Output) -> Result<Client, ClientError> {
     let first_read = async |client: Client| {
-        let range = Range::new(KeyRange::Prefix(prefix.clone()));
+        let range = Range::new(keys.clone());
         retry(output, is_outage, || client.range(range.clone())).await?;
         Ok(client)
     };
@@ -235,10 +235,17 @@ struct Renderer<'a> {
 }
 
 impl Renderer<'_> {
+    /// The keys that the files need. The user may have the permission for no others.
+    fn range(&self) -> KeyRange {
+        let start = self.prefix.clone();
+        if self.args.files.is_empty() { KeyRange::Key(start) } else { KeyRange::Prefix(start) }
+    }
+
     async fn run_once(&mut self, client: &Client) -> Result<(), CliError> {
+        let range = self.range();
         let start = async {
             check_syntax(&self.targets, &self.reaper).await?;
-            Ok::<_, CliError>(Snapshot::read(client, &self.prefix).await?)
+            Ok::<_, CliError>(Snapshot::read(client, &range).await?)
         };
         let (snapshot, _) = unless_stopped(&mut self.signals, &mut self.signal, start).await?;
         self.update(&snapshot).await
@@ -246,10 +253,11 @@ impl Renderer<'_> {
 
     async fn follow(&mut self, client: &Client) -> Result<(), CliError> {
         let mut hangups = Signals::of(&[Signal::HUP])?;
+        let range = self.range();
         let start = async {
             check_syntax(&self.targets, &self.reaper).await?;
-            let client = connect(client, &self.prefix, *self.output).await?;
-            let mut mirror = Mirror::start(&client, &self.prefix, *self.output);
+            let client = connect(client, &range, *self.output).await?;
+            let mut mirror = Mirror::start(&client, &range, *self.output);
             Ok::<_, CliError>((mirror.changed().await, mirror))
         };
         let (mut snapshot, mut mirror) =
