@@ -18,7 +18,7 @@ pub(super) fn run(
     path: &Path,
     format: Option<Format>,
     prefix: &[u8],
-    mut stored: Vec<Entry>,
+    stored: Vec<Entry>,
     leased: &[Bytes],
     output: &Output,
 ) -> Result<(), CliError> {
@@ -30,23 +30,15 @@ pub(super) fn run(
     let text = read_file(path, BYTES_MAX)?;
     let format = format.or(Format::of(path)).ok_or_else(|| refuse(UNKNOWN_FORMAT))?;
     let old = format.read(&text, prefix).map_err(|problem| refuse(&problem))?.entries;
-    // A mistyped prefix, or the wrong cluster, is no wish for an empty file.
-    if stored.is_empty() && leased.is_empty() && !old.is_empty() {
+    let Some(stored) = wanted(format, &old, stored, leased) else {
         let prefix = escape(prefix);
-        let message =
-            format!("{name} was not changed: no key starts with {prefix}; check the prefix");
+        let message = format!(
+            "{name} was not changed: no key starts with {prefix}, apart from folders and keys with \
+             a lease; check the prefix"
+        );
         return Err(CliError::reworded(&Error::NotFound.into(), message));
-    }
+    };
     let before = HashMap::<&Bytes, &Entry>::from_iter(old.iter().map(|it| (&it.name, it)));
-    stored.retain(|it| {
-        format == Format::Jsonl
-            || !is_folder_key(&it.name, &it.value)
-            || before.contains_key(&it.name)
-    });
-    // A key with a lease belongs to a running program, so the file keeps what it says about it.
-    stored.extend(leased.iter().filter_map(|name| before.get(name).copied().cloned()));
-    stored.sort_by(|one, other| one.name.cmp(&other.name));
-
     let updated = format.update(&text, &old, &stored, prefix).map_err(|it| refuse(&it))?;
     let mut added = 0;
     let mut changed = 0;
@@ -70,9 +62,43 @@ pub(super) fn run(
     Ok(output.line(&result, &text)?)
 }
 
+/// The entries that a file with the `old` ones must get. Returns `None` if it would lose all its
+/// settings: a mistyped prefix, or the wrong cluster, is no wish for an empty file.
+fn wanted(
+    format: Format,
+    old: &[Entry],
+    mut stored: Vec<Entry>,
+    leased: &[Bytes],
+) -> Option<Vec<Entry>> {
+    let before = HashMap::<&Bytes, &Entry>::from_iter(old.iter().map(|it| (&it.name, it)));
+    let is_setting = |it: &Entry| !is_folder_key(&it.name, &it.value);
+    stored.retain(|it| format == Format::Jsonl || is_setting(it) || before.contains_key(&it.name));
+    // A key with a lease belongs to a running program, so the file keeps what it says about it.
+    stored.extend(leased.iter().filter_map(|name| before.get(name).copied().cloned()));
+    stored.sort_by(|one, other| one.name.cmp(&other.name));
+    (stored.iter().any(is_setting) || !old.iter().any(is_setting)).then_some(stored)
+}
+
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     if let Some(staged) = Staged::unless_equal(path, text.as_bytes())? {
         staged.install()?.keep();
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folder_keys_and_leases_of_others_do_not_empty_a_file() {
+        let old = [Entry::new("a", "1")];
+        let folders = vec![Entry::new("", ""), Entry::new("b/", "")];
+        for format in [Format::Yaml, Format::Jsonl] {
+            assert_eq!(wanted(format, &old, folders.clone(), &[]), None);
+            assert_eq!(wanted(format, &old, Vec::new(), &["x".into()]), None);
+            assert_eq!(wanted(format, &old, Vec::new(), &["a".into()]), Some(old.to_vec()));
+            assert!(wanted(format, &[], folders.clone(), &["x".into()]).is_some());
+        }
+    }
 }
