@@ -59,6 +59,25 @@ pub(crate) fn is_same_list(stored: &[u8], written: &[u8]) -> bool {
     list.is_some_and(|list| list.to_json().as_bytes() == written)
 }
 
+/// The comments up to the first mark of an export, its settings, and the comments from its last
+/// mark on. A mark that is missing, or that has settings beyond it, gives an empty part.
+fn split_at_marks(text: &str) -> [&str; 3] {
+    fn bytes_up_to<'a>(mark: &str, lines: impl Iterator<Item = &'a str>) -> usize {
+        let mut bytes = 0;
+        for line in lines.take_while(|it| it.trim().is_empty() || it.trim().starts_with('#')) {
+            bytes += line.len();
+            if line.trim_end() == mark {
+                return bytes;
+            }
+        }
+        0
+    }
+    let (head, rest) = text.split_at(bytes_up_to(START, text.split_inclusive('\n')));
+    let (body, tail) =
+        rest.split_at(rest.len() - bytes_up_to(END, rest.split_inclusive('\n').rev()));
+    [head, body, tail]
+}
+
 impl Format {
     /// Reads the settings for `prefix`. An error says where the text is wrong, and what to do.
     pub(crate) fn read(self, text: &str, prefix: &[u8]) -> Result<Document, String> {
@@ -124,9 +143,8 @@ impl Format {
     ) -> Result<Updated, String> {
         let line_break = splice::line_break(text);
         // New keys belong between the marks of an export.
-        let marks = [START, END].map(|mark| format!("{mark}{line_break}"));
-        let inner = text.strip_prefix(&marks[0]).and_then(|rest| rest.strip_suffix(&marks[1]));
-        let body = inner.unwrap_or(text);
+        let [head, body, tail] =
+            if self.has_comments() { split_at_marks(text) } else { ["", text, ""] };
         let unfit = |unfit: Unfit| {
             format!("{}; change or delete that key", unfit.cause("this file", prefix))
         };
@@ -151,9 +169,7 @@ impl Format {
                 Updated { text: text.replace('\n', line_break), entries, guessed }
             }
         };
-        if inner.is_some() {
-            updated.text = format!("{}{}{}", marks[0], updated.text, marks[1]);
-        }
+        updated.text = format!("{head}{}{tail}", updated.text);
         // A layout that the editors do not know must never cost a user the file.
         if !self.read(&updated.text, prefix).is_ok_and(|read| read.entries == updated.entries) {
             return Err("its layout does not allow this change; edit it by hand, with the \

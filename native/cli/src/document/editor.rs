@@ -8,7 +8,7 @@ use super::format::Format;
 use super::splice::{BLANKS, Splices, indentation, line_end, line_start, next_line};
 use super::syntax::{Element, Form, Member, Name, Syntax, find_sign};
 use super::tree::{Kind, Node, Quotes, quote};
-use super::{json, yaml};
+use super::{json, types, yaml};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// Changes `text` so that it has the tree `root`.
@@ -26,24 +26,21 @@ pub(super) fn edit_yaml(text: &str, root: Node) -> Result<String, String> {
     let text = &with_last_line_break(text);
     let documents = yaml::documents(text)?;
     let Some(((_, first), others)) = documents.split_first() else {
-        return Ok(format!("{text}{}", yaml::emit(&root, true)));
+        return Ok(format!("{text}{}", yaml::write(root)));
     };
-    let folders = (2..documents.len() + 1).map(yaml::folder_of_document);
-    let indexes = HashMap::<String, usize>::from_iter(folders.zip(0..));
-    let mut later = vec![Node::from(Kind::Null); others.len()];
-    let mut own = Vec::new();
-    for (name, node) in root.into_members() {
-        match indexes.get(&name) {
-            Some(index) => later[*index] = node,
-            None => own.push((name, node)),
+    let (own, later) = yaml::split(root, &documents);
+    let last = later.iter().rposition(|node| !matches!(node.kind, Kind::Null));
+    let mut editor = Editor::new(Format::Yaml, text);
+    editor.edit_document(first, own);
+    for (index, ((old, syntax), node)) in others.iter().zip(&later).enumerate() {
+        editor.edit_document(syntax, node.clone());
+        // A document that has become empty stays only if a later one needs it for its number.
+        let is_gone = !matches!(old.kind, Kind::Null) && last.is_none_or(|last| last < index);
+        if is_gone && text.as_bytes()[..=syntax.head].ends_with(b"\n---\n") {
+            editor.splices.remove(line_start(text, syntax.head)..syntax.head + 1);
         }
     }
-    let mut editor = Editor::new(Format::Yaml, text);
-    editor.edit_document(first, Kind::Map(own).into());
-    for ((_, syntax), node) in others.iter().zip(later) {
-        editor.edit_document(syntax, node);
-    }
-    Ok(editor.splices.apply(text))
+    Ok(editor.splices.apply(text) + &yaml::write_later(&later[others.len()..]))
 }
 
 fn with_last_line_break(text: &str) -> String {
@@ -204,14 +201,17 @@ impl<'a> Editor<'a> {
         let added = Vec::from_iter(missing.iter().map(|index| new[*index].clone()));
         order.extend(missing.into_iter().chain(inherited));
         let has_same_names = added.is_empty() && !is_kept.contains(&false);
-        if slot.is_in_list {
-            return has_same_names && order.is_sorted();
+        if slot.is_in_list && !order.is_sorted() {
+            return false;
         }
+        // The first member of an element shares its line with the dash.
+        let keeps_dash = || is_kept[0] || indentation(self.text, old[0].start).is_some();
+        let has_braces = || self.text[map.span.clone()].starts_with('{');
         if has_same_names {
             // Only values have changed.
-        } else if map.is_block && !new.is_empty() {
+        } else if map.is_block && !new.is_empty() && (!slot.is_in_list || keeps_dash()) {
             self.change_block_members(old, &is_kept, added);
-        } else if !map.is_block && is_kept.contains(&true) {
+        } else if !map.is_block && is_kept.contains(&true) && has_braces() {
             self.change_flow_members(old, &is_kept, &added);
         } else {
             return false;
@@ -297,7 +297,9 @@ impl<'a> Editor<'a> {
 
     fn replace(&mut self, old: &Syntax, new: &Node, slot: Slot<'a>) {
         let text = self.text;
-        if let Some(tag) = &old.tag {
+        if let Some(tag) = &old.tag
+            && !types::fits_tag(&text[tag.clone()], new)
+        {
             self.splices.remove(tag.start - usize::from(text[..tag.start].ends_with(' '))..tag.end);
         }
         let was_collection = match &old.form {
@@ -320,8 +322,11 @@ impl<'a> Editor<'a> {
             Parent::Document => {
                 let gap = if indentation(text, old.span.start).is_some() { "" } else { "\n" };
                 let end = next_line(text, old.span.end);
-                self.splices
-                    .replace(old.span.start..end, gap.to_owned() + &self.block(new, 0, end));
+                let lines = match new.kind {
+                    Kind::Null => String::new(),
+                    _ => self.block(new, 0, end),
+                };
+                self.splices.replace(old.span.start..end, format!("{gap}{lines}"));
             }
             Parent::Block(column) => {
                 let is_element = text[..old.head].ends_with('-') && old.anchor.is_none();

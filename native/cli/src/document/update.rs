@@ -3,13 +3,15 @@
 //! The file is the only record of the types of its values, and of which slashes belong to a name.
 //! So each key that has not changed keeps its node, and a changed one is modelled on its old node.
 
+mod list;
+
 use super::entry::{Entry, Unfit};
 use super::format::Format;
 use super::tree::{self, Kind, Node};
-use super::{json, types};
+use super::{json, types, yaml};
 use raft_kv_protocol::bytes::Bytes;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
 
 type Members = Vec<(String, Node)>;
@@ -121,17 +123,17 @@ impl Updater<'_> {
         let Ok(text) = str::from_utf8(&entry.value) else {
             return Ok(types::guess(self.format, entry)?.into());
         };
-        if let Some(node) = types::like(self.format, old, text) {
-            return Ok(node);
+        let modelled = match &old.kind {
+            Kind::List(_) => json::list(text)
+                .filter(|new| types::can_hold(self.format, new))
+                .map(|new| list::model(self.format, old, new)),
+            _ => types::like(self.format, old, text),
+        };
+        let Some((node, is_guess)) = modelled else { return Ok(self.guess(entry)?.into()) };
+        if is_guess {
+            self.guessed.push(entry.name.clone());
         }
-        if matches!(old.kind, Kind::List(_))
-            && let Some(list) = json::list(text)
-            && types::can_hold(self.format, &list)
-        {
-            return Ok(model(self.format, old, list));
-        }
-        self.guessed.push(entry.name.clone());
-        Ok(types::guess(self.format, entry)?.into())
+        Ok(node)
     }
 
     fn guess(&mut self, entry: &Entry) -> Result<Kind, Unfit> {
@@ -157,9 +159,14 @@ impl Updater<'_> {
             let name = &entry.name_as_text()?[self.path.len()..];
             let kind = types::guess(self.format, entry)?;
             let folder = name.split_once('/').map(|(folder, _)| folder);
-            let stays_whole = folder.is_some_and(|folder| has_slashes || taken.contains(folder));
+            let is_document = self.format == Format::Yaml
+                && self.path.is_empty()
+                && folder.and_then(yaml::number_of_document).is_some();
+            let stays_whole =
+                folder.is_some_and(|it| (has_slashes && !is_document) || taken.contains(it));
             // Any slash of a new key may belong to a name, as in `node_modules/left-pad/version`.
-            if folder.is_some() || types::is_ambiguous(self.format, name.as_bytes(), &entry.value) {
+            let may_nest = name.matches('/').count() > usize::from(is_document);
+            if may_nest || types::is_ambiguous(self.format, name.as_bytes(), &entry.value) {
                 self.guessed.push(entry.name.clone());
             }
             if stays_whole {
@@ -171,65 +178,6 @@ impl Updater<'_> {
         members.extend(tree::group(&mut nested, 1));
         Ok(())
     }
-}
-
-/// Gives the parts of `new`, which is a list from the store or a part of one, the types and the
-/// quotes that they have in `old`. JSON has lost those of `no` and `0644`.
-fn model(format: Format, old: &Node, new: Node) -> Node {
-    match (&old.kind, new.kind) {
-        (Kind::List(old), Kind::List(new)) => Kind::List(model_list(format, old, new)).into(),
-        (Kind::Map(old), Kind::Map(new)) => {
-            let old = HashMap::<&str, &Node>::from_iter(old.iter().map(|(name, it)| (&**name, it)));
-            let mut members = Vec::new();
-            for (name, mut node) in new {
-                if let Some(old) = old.get(&*name) {
-                    node = Node { has_bare_name: old.has_bare_name, ..model(format, old, node) };
-                }
-                members.push((name, node));
-            }
-            Kind::Map(members).into()
-        }
-        (Kind::Text(before), Kind::Text(text)) if *before == text => old.clone(),
-        // The store says that this is a string, so it must not become a number.
-        (_, Kind::Text(text)) => match types::like(format, old, &text) {
-            Some(node @ Node { kind: Kind::Text(_), .. }) => node,
-            _ => Kind::Text(text).into(),
-        },
-        (_, kind) => kind.into(),
-    }
-}
-
-/// An element that takes the place of an old one gets its offset. All others get the offset 0.
-fn model_list(format: Format, old: &[Node], new: Vec<Node>) -> Vec<Node> {
-    let old_texts = Vec::from_iter(old.iter().map(Node::to_json));
-    let new_texts = Vec::from_iter(new.iter().map(Node::to_json));
-    let wanted = HashSet::<&String>::from_iter(&new_texts);
-    let mut places = HashMap::<&String, VecDeque<usize>>::new();
-    for (index, text) in old_texts.iter().enumerate() {
-        places.entry(text).or_default().push_back(index);
-    }
-    let mut elements = Vec::new();
-    // The old elements before this one are kept or gone.
-    let mut next = 0;
-    for (node, text) in new.into_iter().zip(&new_texts) {
-        if let Some(equal) = places.get_mut(text) {
-            while equal.len() > 1 && equal[0] < next {
-                equal.pop_front();
-            }
-            let index = equal[0];
-            let offset = if index < next { 0 } else { old[index].offset };
-            elements.push(Node { offset, ..old[index].clone() });
-            next = next.max(index + 1);
-        } else if next < old.len() && !wanted.contains(&old_texts[next]) {
-            elements.push(Node { offset: old[next].offset, ..model(format, &old[next], node) });
-            next += 1;
-        } else if let (Kind::Text(_), Some(first)) = (&node.kind, old.first()) {
-            elements.push(Node { offset: 0, ..model(format, first, node) });
-        } else {
-            elements.push(Node { offset: 0, ..node });
-        }
-    }
-    elements
 }
 
 #[cfg(test)]

@@ -4,39 +4,72 @@ mod reader;
 mod scalar;
 
 pub(super) use reader::documents;
-pub(super) use scalar::{is_plain_string, type_of};
+pub(super) use scalar::{Notation, is_plain_string, notation, type_of};
 
+use super::syntax::Syntax;
 use super::tree::{Kind, Node, Quotes};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use saphyr::{Scalar, ScalarStyle, Tag, Yaml, YamlEmitter};
 use std::borrow::Cow;
 
+/// The highest number of a document that is added. Each number below it takes a line.
+const NEW_DOCUMENT_MAX: usize = 100_000;
+
 pub(super) fn parse(text: &str) -> Result<Node, String> {
     let mut documents = documents(text)?.into_iter().map(|(node, _)| node);
     let mut root = documents.next().unwrap_or(Kind::Null.into());
     if let Kind::Map(members) = &mut root.kind {
-        members.extend((2..).map(folder_of_document).zip(documents));
+        // An empty document keeps its number, so that the keys of the others keep their names.
+        let later = (2..).map(folder_of_document).zip(documents);
+        members.extend(later.filter(|(_, node)| !matches!(node.kind, Kind::Null)));
     }
     Ok(root)
 }
 
 /// A later document, such as a profile of Spring, repeats names of the first, so it gets a folder.
-pub(super) fn folder_of_document(number: usize) -> String {
+fn folder_of_document(number: usize) -> String {
     format!("---{number}")
 }
 
-pub(super) fn write(mut root: Node) -> String {
-    let mut later = Vec::new();
-    while let Kind::Map(members) = &mut root.kind
-        && let name = folder_of_document(later.len() + 2)
-        && let Some(at) = members.iter().position(|(own, it)| *own == name && it.is_folder())
-        && members.len() > 1
-    {
-        later.push(members.remove(at).1);
+pub(super) fn number_of_document(folder: &str) -> Option<usize> {
+    let number = folder.strip_prefix("---")?.parse().ok()?;
+    (number >= 2 && folder == folder_of_document(number)).then_some(number)
+}
+
+/// Splits `root` into the first document and the later ones, of which an empty one is a null. `old`
+/// has the documents of the file so far, and the result has at least as many.
+pub(super) fn split(root: Node, old: &[(Node, Syntax)]) -> (Node, Vec<Node>) {
+    let mut first = Vec::new();
+    let mut later = vec![Node::from(Kind::Null); old.len().saturating_sub(1)];
+    for (name, node) in root.into_members() {
+        let is_collection = node.children().next().is_some();
+        match number_of_document(&name) {
+            Some(number)
+                if (number <= old.len() || (is_collection && number <= NEW_DOCUMENT_MAX))
+                    && old.first().is_none_or(|(first, _)| first.get(&name).is_none()) =>
+            {
+                later.resize(later.len().max(number - 1), Kind::Null.into());
+                later[number - 2] = node;
+            }
+            _ => first.push((name, node)),
+        }
     }
-    let documents = [&root].into_iter().chain(&later);
-    Vec::from_iter(documents.map(|document| emit(document, true))).join("---\n")
+    (Kind::Map(first).into(), later)
+}
+
+pub(super) fn write(root: Node) -> String {
+    let (first, later) = split(root, &[]);
+    emit(&first, true) + &write_later(&later)
+}
+
+/// The text of `documents` that follow another.
+pub(super) fn write_later(documents: &[Node]) -> String {
+    let text = |document: &Node| match document.kind {
+        Kind::Null => "---\n".to_owned(),
+        _ => format!("---\n{}", emit(document, true)),
+    };
+    documents.iter().map(text).collect()
 }
 
 /// The lines of `node` in block style. Without `block_scalars`, each string takes one line.

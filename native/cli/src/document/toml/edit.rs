@@ -7,9 +7,26 @@ use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, Value};
 
 /// `old` is the tree of `text`.
 pub(in crate::document) fn edit(text: &str, old: &Node, new: &Node) -> Result<String, String> {
+    let (header, text) = text.split_at(header_bytes(text));
     let mut document = text.parse::<DocumentMut>().map_err(|error| error.message().to_owned())?;
     edit_table(document.as_item_mut(), old, new, false);
-    Ok(document.to_string())
+    let text = document.to_string();
+    Ok(if header.is_empty() { text } else { format!("{header}{}", text.trim_start_matches('\n')) })
+}
+
+/// The size of the comments at the top that an empty line sets apart, such as a licence.
+/// `toml_edit` would remove them with the first key.
+fn header_bytes(text: &str) -> usize {
+    let (mut header, mut bytes) = (0, 0);
+    for line in text.split_inclusive('\n') {
+        bytes += line.len();
+        match line.trim_start().chars().next() {
+            None => header = bytes,
+            Some('#') => {}
+            Some(_) => break,
+        }
+    }
+    header
 }
 
 fn edit_item(item: &mut Item, old: &Node, new: &Node, is_in_list: bool) {

@@ -186,6 +186,91 @@ fn list_keeps_the_types_and_comments_of_its_elements() {
     check(Yaml, "a: [{80: no}]\n", &[r#"a=[{"80":"no"},"on"]"#], "a: [{80: no}, \"on\"]\n");
 }
 
+/// Checks the text after one `change`, and whether a warning names its key.
+#[track_caller]
+fn check_guess(format: Format, text: &str, change: &str, expected: &str, is_guess: bool) {
+    let updated = try_update(format, text, &[change]).unwrap();
+    assert_eq!((&*updated.text, !updated.guessed.is_empty()), (expected, is_guess), "{change}");
+}
+
+#[test]
+fn edited_element_is_modelled_on_the_one_that_it_resembles() {
+    let (a, b) = ("- name: a\n  mode: 0644\n  x: no\n", "- name: b\n  mode: \"0755\"\n  x: 'no'\n");
+    let text = format!("c:\n{a}{b}");
+    let change = r#"c=[{"name":"b2","mode":"0755","x":"no"}]"#;
+    check_guess(Yaml, &text, change, &format!("c:\n{}", b.replace(": b", ": b2")), false);
+    let change = r#"c=[{"name":"z"},{"name":"a2","mode":"0644","x":"no"}]"#;
+    let expected = format!("c:\n- name: z\n{}", a.replace(": a", ": a2"));
+    check_guess(Yaml, &text, change, &expected, false);
+    let change = r#"c=[{"name":"b","mode":"0700","x":"no"},{"name":"a","mode":"0600","x":"no"}]"#;
+    let expected = format!("c:\n{}{}", b.replace("755", "700"), a.replace("644", "600"));
+    let updated = try_update(Yaml, &text, &[change]).unwrap();
+    assert_eq!(updated.text.replace("\"x\"", "x"), expected);
+    let text = "[[c]]\nn = 1\n\n[[c]]\nn = 2\n";
+    let change = r#"c=[{"n":1},{"n":2},{"n":3}]"#;
+    check_guess(Toml, text, change, &format!("{text}\n[[c]]\nn = 3\n"), false);
+}
+
+#[test]
+fn ambiguous_scalar_without_a_clear_model_is_reported() {
+    check_guess(Yaml, "c: [0644]\n", r#"c=["0600"]"#, "c: [0600]\n", false);
+    check_guess(Yaml, "c: [no, 'no']\n", r#"c=["no"]"#, "c: [no]\n", true);
+    let change = r#"c=[{"m":"0644"},{"m":"0600"}]"#;
+    check_guess(Yaml, "c: [{m: 0644}]\n", change, "c: [{m: 0644}, {m: \"0600\"}]\n", true);
+}
+
+#[test]
+fn value_fits_only_if_the_readers_of_the_old_one_agree() {
+    for (before, value, after, is_guess) in [
+        ("true", "n", "\"n\"", true),
+        ("true", "tRUE", "\"tRUE\"", true),
+        ("true", "no", "no", true),
+        ("no", "true", "true", false),
+        ("5", "08", "\"08\"", true),
+        ("5", "010", "\"010\"", true),
+        ("5", "1e3", "\"1e3\"", true),
+        ("5", "1.50", "1.50", true),
+        ("0644", "0855", "\"0855\"", true),
+        ("1e3", "2e3", "2e3", false),
+        ("2027-01-01", "2027-02-28", "2027-02-28", false),
+        ("2027-01-01", "2027-02-30", "\"2027-02-30\"", true),
+        ("!!int \"3\"", "4", "!!int 4", false),
+        ("!!int \"3\"", "auto", "auto", true),
+        ("!!float 3", "4", "!!float 4", false),
+        ("!!str 3", "4", "!!str \"4\"", false),
+    ] {
+        let [text, expected] = [before, after].map(|it| format!("a: {it}\n"));
+        check_guess(Yaml, &text, &format!("a={value}"), &expected, is_guess);
+    }
+    check_guess(Toml, "a = 1\n", "a=1.5", "a = 1.5\n", true);
+    check_guess(Toml, "a = 1.5\n", "a=2", "a = 2\n", true);
+    check_guess(Json, r#"{"a": 1}"#, "a=1.5", r#"{"a": 1.5}"#, false);
+}
+
+#[test]
+fn documents_come_and_go_and_the_others_keep_their_numbers() {
+    let (two, three) = ("a/z: 1\n---\nb: 2\n", "a/z: 1\n---\nb: 2\n---\nc: w\n");
+    let gap = "a/z: 1\n---\n---\nc: w\n";
+    check_guess(Yaml, two, "---3/c=w", three, false);
+    check(Yaml, three, &["---3/c"], two);
+    check(Yaml, three, &["---2/b"], gap);
+    check(Yaml, gap, &["---2/b=2"], three);
+    check(Yaml, "a/z: 1\n", &["---3/c=w"], gap);
+    check(Yaml, "'---2': {b: 1}\n", &["---2/b=2"], "'---2': {b: 2}\n");
+    let export = Yaml.write(&[Entry::new("---3/c", "w"), Entry::new("a", "1")], b"").unwrap();
+    assert!(export.contains("a: 1\n---\n---\nc: w\n"), "{export}");
+}
+
+#[test]
+fn comments_stay_when_their_neighbours_change() {
+    check(Toml, "# Licence\n\n# About a\na = 1\nb = 2\n", &["a"], "# Licence\n\nb = 2\n");
+    check(Toml, "# Licence\n\n[a]\nx = 1\n\n[b]\nx = 2\n", &["a/x"], "# Licence\n\n[b]\nx = 2\n");
+    let text = "c:\n- a: 1 # one\n  # two\n  b: 2\n";
+    check(Yaml, text, &[r#"c=[{"a":1,"b":2,"d":3}]"#], &format!("{text}  d: 3\n"));
+    check(Yaml, text, &[r#"c=[{"a":1}]"#], "c:\n- a: 1 # one\n  # two\n");
+    check(Yaml, "c: [a: 1]\n", &[r#"c=[{"a":1,"b":2}]"#], "c: [{a: 1, b: 2}]\n");
+}
+
 #[test]
 fn key_changes_alone_although_others_share_its_node() {
     let text = "a: &a\n  x: no\n  y: 1\nb: *a\nc:\n  <<: *a\n";
@@ -204,6 +289,10 @@ fn export_keeps_its_marks_at_both_ends() {
     for format in [Yaml, Json, Toml, Env, Properties] {
         let export = |entries: &[Entry]| format.write(entries, b"").unwrap();
         check(format, &export(&[]), &["a=x"], &export(&[Entry::new("a", "x")]));
+        if format.has_comments() {
+            let noted = |entries: &[Entry]| format!("# Above\n{}\n# Below\n", export(entries));
+            check(format, &noted(&[]), &["a=x"], &noted(&[Entry::new("a", "x")]));
+        }
     }
 }
 
@@ -235,7 +324,7 @@ fn any_changes_give_a_file_that_has_the_stored_keys() {
                 let Some(Entry { name, .. }) = old.get(below(old.len().max(1))) else { break };
                 let new = |sign| format!("{}{sign}{round}n{number}", str::from_utf8(name).unwrap());
                 let name: Bytes = match below(6) {
-                    0 if !name.starts_with(b"---") => {
+                    0 => {
                         keys.remove(name);
                         continue;
                     }

@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 128;
 /// The namespace of the tags that start with `!!`.
 const STANDARD_TAGS: &str = "tag:yaml.org,2002:";
 
-/// The documents that are not empty.
+/// The documents, from the first that is not empty.
 pub(in crate::document) fn documents(text: &str) -> Result<Vec<(Node, Syntax)>, String> {
     // Compose, Helm and PyYAML add no line break that the file lacks.
     let options = granit_parser::options! {
@@ -36,7 +36,7 @@ pub(in crate::document) fn documents(text: &str) -> Result<Vec<(Node, Syntax)>, 
                 let head = if explicit { offset(span.end) } else { 0 };
                 let first = reader.next()?;
                 let (node, syntax) = reader.node(first, head, 1)?;
-                if !matches!(node.kind, Kind::Null) {
+                if !documents.is_empty() || !matches!(node.kind, Kind::Null) {
                     documents.push((node, syntax));
                 }
             }
@@ -265,6 +265,9 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Option<Node> {
             (Kind::Binary(bytes), Quotes::Any)
         }
         (Some("str"), _) => (Kind::Text(text.to_owned()), Quotes::Double),
+        (Some("int" | "float" | "bool" | "timestamp"), _) if !text.is_empty() => {
+            (Kind::bare(text), Quotes::None)
+        }
         (_, ScalarKind::Plain) if ["", "~", "null", "Null", "NULL"].contains(&text) => {
             (Kind::Null, Quotes::None)
         }

@@ -3,6 +3,50 @@
 
 use super::reader::documents;
 use crate::document::tree::{Kind, Node, Quotes, Type};
+use regex_lite::Regex;
+use std::sync::LazyLock;
+
+/// A way to write a scalar that has a type. A reader knows all scalars of a notation, or none.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::document) enum Notation {
+    /// All readers agree on these.
+    Common,
+    Word,
+    Letter,
+    LeadingZero,
+    Octal,
+    Binary,
+    Underscores,
+    Base60,
+    Exponent,
+    Time,
+}
+
+/// The first pattern that matches counts.
+const NOTATIONS: [(Notation, &str); 13] = [
+    (Notation::Common, "true|True|TRUE|false|False|FALSE"),
+    (Notation::Common, r"[-+]?(0|[1-9]\d*)|0x[\da-fA-F]+"),
+    (Notation::Common, r"([-+]?\d+\.\d*|\.\d+)([eE][-+]\d+)?"),
+    (Notation::Common, r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)"),
+    (Notation::Word, "yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF"),
+    (Notation::Letter, "[yYnN]"),
+    (Notation::LeadingZero, "[-+]?0[0-7]+"),
+    (Notation::Octal, "0o[0-7]+"),
+    (Notation::Binary, "0b[01]+"),
+    (Notation::Underscores, r"[-+]?[1-9][\d_]*(\.[\d_]*)?"),
+    (Notation::Base60, r"[-+]?[1-9]\d*(:[0-5]?\d)+"),
+    (Notation::Exponent, r"[-+]?\d+(\.\d*)?[eE][-+]?\d+"),
+    (Notation::Time, r"\d{4}-\d\d-\d\d([Tt ]([01]\d|2[0-3])(:[0-5]\d){2}([-+.Z ].*)?)?"),
+];
+
+/// Returns `None` for a string, and for an oddity such as `08` or `tRUE`.
+pub(in crate::document) fn notation(text: &str) -> Option<Notation> {
+    static PATTERNS: LazyLock<[(Notation, Regex); NOTATIONS.len()]> = LazyLock::new(|| {
+        let whole = |pattern| Regex::new(&format!("^({pattern})$")).expect("the pattern is valid");
+        NOTATIONS.map(|(notation, pattern)| (notation, whole(pattern)))
+    });
+    PATTERNS.iter().find(|(_, pattern)| pattern.is_match(text)).map(|(notation, _)| *notation)
+}
 
 pub(in crate::document) fn type_of(text: &str) -> Option<Type> {
     let booleans = ["true", "false", "yes", "no", "on", "off", "y", "n"];
