@@ -188,6 +188,12 @@ impl<'a> Editor<'a> {
                 _ => false,
             });
         }
+        if slot.is_in_list && map.is_block && merged.is_empty() && is_kept[0] && order[0] == 0 {
+            if order.is_sorted() {
+                self.change_element_members(old, &is_kept, &order, new);
+            }
+            return order.is_sorted();
+        }
         let mut seen = HashSet::<usize>::from_iter(order.iter().copied());
         let mut inherited = Vec::new();
         for (name, node) in merged.iter().flat_map(merged_members) {
@@ -255,8 +261,30 @@ impl<'a> Editor<'a> {
                 self.remove_lines(member.start, &member.value, column);
             }
         }
+        self.add_behind(&old[old.len() - 1], column, added);
+    }
+
+    /// Puts each added member behind the one that precedes it in `new`. `order` has the indexes in
+    /// `new` of the kept members, and rises from 0.
+    fn change_element_members(
+        &mut self,
+        old: &[Member],
+        is_kept: &[bool],
+        order: &[usize],
+        new: &[(String, Node)],
+    ) {
+        self.change_block_members(old, is_kept, Vec::new());
+        let column = self.column(old[0].start);
+        let kept = old.iter().zip(is_kept).filter(|(_, is_kept)| **is_kept);
+        for (rank, (member, _)) in kept.enumerate() {
+            let next = order.get(rank + 1).copied().unwrap_or(new.len());
+            self.add_behind(member, column, new[order[rank] + 1..next].to_vec());
+        }
+    }
+
+    fn add_behind(&mut self, member: &Member, column: usize, added: Vec<(String, Node)>) {
         if !added.is_empty() {
-            let end = self.end_of_lines(&old[old.len() - 1].value, column);
+            let end = self.end_of_lines(&member.value, column);
             self.splices.insert(end, self.block(&Kind::Map(added).into(), column, end));
         }
     }

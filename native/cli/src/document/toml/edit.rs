@@ -21,9 +21,9 @@ fn header_bytes(text: &str) -> usize {
     for line in text.split_inclusive('\n') {
         bytes += line.len();
         match line.trim_start().chars().next() {
-            None => header = bytes,
+            None if line.ends_with('\n') => header = bytes,
             Some('#') => {}
-            Some(_) => break,
+            _ => break,
         }
     }
     header
@@ -35,7 +35,15 @@ fn edit_item(item: &mut Item, old: &Node, new: &Node, is_in_list: bool) {
         (Kind::Map(before), Kind::Map(now))
             if is_in_list && !before.iter().map(|it| &it.0).eq(now.iter().map(|it| &it.0)) =>
         {
-            replace(item, new);
+            // Only the members that are no tables can stand in any order.
+            let has_only_values = |it: &Table| it.iter().all(|(_, member)| member.is_value());
+            if now.is_empty() || !item.as_table().is_some_and(has_only_values) {
+                return replace(item, new);
+            }
+            edit_table(item, old, new, true);
+            let ranks = HashMap::<&str, usize>::from_iter(now.iter().map(|it| &*it.0).zip(0..));
+            let table = item.as_table_mut().expect("the item is a table");
+            table.sort_values_by(|one, _, other, _| ranks[one.get()].cmp(&ranks[other.get()]));
         }
         // A table without members may be implied only by them, and would vanish.
         (Kind::Map(_), Kind::Map(_)) if new.is_folder() => edit_table(item, old, new, is_in_list),
@@ -52,7 +60,7 @@ fn edit_table(item: &mut Item, old: &Node, new: &Node, is_in_list: bool) {
     let has_header = item.as_table().is_some_and(|table| !table.is_dotted());
     let count = item.as_table_like().map(|table| table.len());
     match item {
-        Item::Table(table) => table.retain(|name, _| names.contains(name)),
+        Item::Table(table) => retain(table, &names),
         Item::Value(Value::InlineTable(table)) => table.retain(|name, _| names.contains(name)),
         _ => {}
     }
@@ -69,7 +77,7 @@ fn edit_table(item: &mut Item, old: &Node, new: &Node, is_in_list: bool) {
                     key.leaf_decor_mut().clear();
                 }
             }
-            None if has_header => item[name] = new_item(node),
+            None if has_header && !is_in_list => item[name] = new_item(node),
             None => item[name] = Item::Value(value(node)),
         }
     }
@@ -80,6 +88,23 @@ fn edit_table(item: &mut Item, old: &Node, new: &Node, is_in_list: bool) {
     {
         table.fmt();
     }
+}
+
+/// Removes the members that lack one of the `names`. The comments that an empty line sets apart
+/// from a removed key go to the next key.
+fn retain(table: &mut Table, names: &HashSet<&str>) {
+    let mut comments = String::new();
+    for (mut key, _) in table.iter_mut().filter(|(_, item)| item.is_value()) {
+        let prefix = key.leaf_decor().prefix().and_then(|it| it.as_str()).unwrap_or_default();
+        if !names.contains(key.get()) {
+            let apart = &prefix[..header_bytes(prefix)];
+            comments += if apart.contains('#') { apart } else { "" };
+        } else if !comments.is_empty() {
+            let prefix = std::mem::take(&mut comments) + prefix.trim_start_matches('\n');
+            key.leaf_decor_mut().set_prefix(prefix);
+        }
+    }
+    table.retain(|name, _| names.contains(name));
 }
 
 /// An element of `new` with the offset of an old one keeps its comments.

@@ -205,7 +205,7 @@ fn edited_element_is_modelled_on_the_one_that_it_resembles() {
     let change = r#"c=[{"name":"b","mode":"0700","x":"no"},{"name":"a","mode":"0600","x":"no"}]"#;
     let expected = format!("c:\n{}{}", b.replace("755", "700"), a.replace("644", "600"));
     let updated = try_update(Yaml, &text, &[change]).unwrap();
-    assert_eq!(updated.text.replace("\"x\"", "x"), expected);
+    assert_eq!(updated.text, expected);
     let text = "[[c]]\nn = 1\n\n[[c]]\nn = 2\n";
     let change = r#"c=[{"n":1},{"n":2},{"n":3}]"#;
     check_guess(Toml, text, change, &format!("{text}\n[[c]]\nn = 3\n"), false);
@@ -268,6 +268,11 @@ fn comments_stay_when_their_neighbours_change() {
     let text = "c:\n- a: 1 # one\n  # two\n  b: 2\n";
     check(Yaml, text, &[r#"c=[{"a":1,"b":2,"d":3}]"#], &format!("{text}  d: 3\n"));
     check(Yaml, text, &[r#"c=[{"a":1}]"#], "c:\n- a: 1 # one\n  # two\n");
+    check(Yaml, text, &[r#"c=[{"a":1,"d":3,"b":2}]"#], &text.replace("one\n", "one\n  d: 3\n"));
+    let toml = "[[c]]\n# one\na = 1\nb = 2 # two\n";
+    check(Toml, toml, &[r#"c=[{"a":1,"d":3,"b":2}]"#], &toml.replace("b =", "d = 3\nb ="));
+    let toml = "a = 1\n\n# Network\n\n# About b\nb = 2\nc = 3\n";
+    check(Toml, toml, &["b"], "a = 1\n\n# Network\n\nc = 3\n");
     check(Yaml, "c: [a: 1]\n", &[r#"c=[{"a":1,"b":2}]"#], "c: [{a: 1, b: 2}]\n");
 }
 
@@ -310,6 +315,8 @@ fn any_changes_give_a_file_that_has_the_stored_keys() {
         "{}",
         "[]",
         r#"["a",{"name":"x","mode":"0600"},[1,"off"],"z\n"]"#,
+        r#"[{"name":"x","new":{"a":"no\n"},"mode":"0644","z":[1]},{"n":1,"name":"one"}]"#,
+        r#"[{"mode":"0644"},{"name":"one","t":{"u":1},"v":2},{"A":"1","B":"two","D":1}]"#,
         r#"[{"name":"two"},{"B":"two","A":"1"},{"name":"one"}]"#,
     ];
     let mut random = Pcg32::seed_from_u64(1);
