@@ -8,7 +8,7 @@ use super::format::Format;
 use super::splice::{BLANKS, Splices, indentation, line_end, line_start, next_line};
 use super::syntax::{Element, Form, Member, Name, Syntax, find_sign};
 use super::tree::{Kind, Node, Quotes, quote};
-use super::{json, yaml};
+use super::{json, types, yaml};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// Changes `text` so that it has the tree `root`.
@@ -26,24 +26,21 @@ pub(super) fn edit_yaml(text: &str, root: Node) -> Result<String, String> {
     let text = &with_last_line_break(text);
     let documents = yaml::documents(text)?;
     let Some(((_, first), others)) = documents.split_first() else {
-        return Ok(format!("{text}{}", yaml::emit(&root, true)));
+        return Ok(format!("{text}{}", yaml::write(root)));
     };
-    let folders = (2..documents.len() + 1).map(yaml::folder_of_document);
-    let indexes = HashMap::<String, usize>::from_iter(folders.zip(0..));
-    let mut later = vec![Node::from(Kind::Null); others.len()];
-    let mut own = Vec::new();
-    for (name, node) in root.into_members() {
-        match indexes.get(&name) {
-            Some(index) => later[*index] = node,
-            None => own.push((name, node)),
+    let (own, later) = yaml::split(root, &documents);
+    let last = later.iter().rposition(|node| !matches!(node.kind, Kind::Null));
+    let mut editor = Editor::new(Format::Yaml, text);
+    editor.edit_document(first, own);
+    for (index, ((old, syntax), node)) in others.iter().zip(&later).enumerate() {
+        editor.edit_document(syntax, node.clone());
+        // A document that has become empty stays only if a later one needs it for its number.
+        let is_gone = !matches!(old.kind, Kind::Null) && last.is_none_or(|last| last < index);
+        if is_gone && text.as_bytes()[..=syntax.head].ends_with(b"\n---\n") {
+            editor.splices.remove(line_start(text, syntax.head)..syntax.head + 1);
         }
     }
-    let mut editor = Editor::new(Format::Yaml, text);
-    editor.edit_document(first, Kind::Map(own).into());
-    for ((_, syntax), node) in others.iter().zip(later) {
-        editor.edit_document(syntax, node);
-    }
-    Ok(editor.splices.apply(text))
+    Ok(editor.splices.apply(text) + &yaml::write_later(&later[others.len()..]))
 }
 
 fn with_last_line_break(text: &str) -> String {
@@ -191,6 +188,12 @@ impl<'a> Editor<'a> {
                 _ => false,
             });
         }
+        if slot.is_in_list && map.is_block && merged.is_empty() && is_kept[0] && order[0] == 0 {
+            if order.is_sorted() {
+                self.change_element_members(old, &is_kept, &order, new);
+            }
+            return order.is_sorted();
+        }
         let mut seen = HashSet::<usize>::from_iter(order.iter().copied());
         let mut inherited = Vec::new();
         for (name, node) in merged.iter().flat_map(merged_members) {
@@ -204,14 +207,17 @@ impl<'a> Editor<'a> {
         let added = Vec::from_iter(missing.iter().map(|index| new[*index].clone()));
         order.extend(missing.into_iter().chain(inherited));
         let has_same_names = added.is_empty() && !is_kept.contains(&false);
-        if slot.is_in_list {
-            return has_same_names && order.is_sorted();
+        if slot.is_in_list && !order.is_sorted() {
+            return false;
         }
+        // The first member of an element shares its line with the dash.
+        let keeps_dash = || is_kept[0] || indentation(self.text, old[0].start).is_some();
+        let has_braces = || self.text[map.span.clone()].starts_with('{');
         if has_same_names {
             // Only values have changed.
-        } else if map.is_block && !new.is_empty() {
+        } else if map.is_block && !new.is_empty() && (!slot.is_in_list || keeps_dash()) {
             self.change_block_members(old, &is_kept, added);
-        } else if !map.is_block && is_kept.contains(&true) {
+        } else if !map.is_block && is_kept.contains(&true) && has_braces() {
             self.change_flow_members(old, &is_kept, &added);
         } else {
             return false;
@@ -255,8 +261,30 @@ impl<'a> Editor<'a> {
                 self.remove_lines(member.start, &member.value, column);
             }
         }
+        self.add_behind(&old[old.len() - 1], column, added);
+    }
+
+    /// Puts each added member behind the one that precedes it in `new`. `order` has the indexes in
+    /// `new` of the kept members, and rises from 0.
+    fn change_element_members(
+        &mut self,
+        old: &[Member],
+        is_kept: &[bool],
+        order: &[usize],
+        new: &[(String, Node)],
+    ) {
+        self.change_block_members(old, is_kept, Vec::new());
+        let column = self.column(old[0].start);
+        let kept = old.iter().zip(is_kept).filter(|(_, is_kept)| **is_kept);
+        for (rank, (member, _)) in kept.enumerate() {
+            let next = order.get(rank + 1).copied().unwrap_or(new.len());
+            self.add_behind(member, column, new[order[rank] + 1..next].to_vec());
+        }
+    }
+
+    fn add_behind(&mut self, member: &Member, column: usize, added: Vec<(String, Node)>) {
         if !added.is_empty() {
-            let end = self.end_of_lines(&old[old.len() - 1].value, column);
+            let end = self.end_of_lines(&member.value, column);
             self.splices.insert(end, self.block(&Kind::Map(added).into(), column, end));
         }
     }
@@ -297,7 +325,9 @@ impl<'a> Editor<'a> {
 
     fn replace(&mut self, old: &Syntax, new: &Node, slot: Slot<'a>) {
         let text = self.text;
-        if let Some(tag) = &old.tag {
+        if let Some(tag) = &old.tag
+            && !types::fits_tag(&text[tag.clone()], new)
+        {
             self.splices.remove(tag.start - usize::from(text[..tag.start].ends_with(' '))..tag.end);
         }
         let was_collection = match &old.form {
@@ -320,8 +350,11 @@ impl<'a> Editor<'a> {
             Parent::Document => {
                 let gap = if indentation(text, old.span.start).is_some() { "" } else { "\n" };
                 let end = next_line(text, old.span.end);
-                self.splices
-                    .replace(old.span.start..end, gap.to_owned() + &self.block(new, 0, end));
+                let lines = match new.kind {
+                    Kind::Null => String::new(),
+                    _ => self.block(new, 0, end),
+                };
+                self.splices.replace(old.span.start..end, format!("{gap}{lines}"));
             }
             Parent::Block(column) => {
                 let is_element = text[..old.head].ends_with('-') && old.anchor.is_none();
