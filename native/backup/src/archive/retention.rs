@@ -110,7 +110,7 @@ fn superseded<'a>(timeline: &'a Timeline, kept: &Full) -> [Vec<&'a Listed>; 2] {
         match name::parse(&object.name) {
             Some((_, kind)) if !is_superseded(kind, kept.point.index) => {}
             Some((_, Kind::Part { number, count, .. })) if number == count => {
-                last_parts.push(object)
+                last_parts.push(object);
             }
             Some(_) => rest.push(object),
             None => {}

@@ -162,7 +162,7 @@ impl Settings {
                     self.read_section(file, &format!("{key}."), value)?;
                 }
                 (None, value) => {
-                    self.add_unknown(source, section, &key, &value.unwrap_or_default())
+                    self.add_unknown(source, section, &key, &value.unwrap_or_default());
                 }
                 (Some(_), None) => return Err(format!("{source} has a map; give a value")),
             }
