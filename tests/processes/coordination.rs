@@ -109,6 +109,15 @@ fn old_revisions_are_readable_until_they_are_compacted() {
 }
 
 #[test]
+fn txn_that_is_nested_too_deeply_is_refused() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let put = r#"{"success": [{"put": {"key": "k", "value": "v"}}]}"#;
+    let input = r#"{"success": [{"txn": "#.repeat(31) + put + &"}]}".repeat(31);
+    let refused = txn(&cluster, &input);
+    assert!(refused.code == 2 && refused.stderr.contains("too many"), "{refused:?}");
+}
+
+#[test]
 fn txn_from_the_help_text_takes_the_branch_that_its_comparison_selects() {
     let cluster = Cluster::start_with_size(1, 0);
     let help = ok(&cluster, &["txn", "--help"]);

@@ -4,8 +4,8 @@ use super::error::CliError;
 use super::output::{Output, escape, print};
 use super::values::read_text;
 use raft_kv_admin::escape::first_hidden;
-use raft_kv_client::Client;
-use raft_kv_protocol::api::{Item, OpResult, TxnResult};
+use raft_kv_client::{Client, ClientError};
+use raft_kv_protocol::api::{Item, OpResult, Txn, TxnResult};
 use raft_kv_protocol::wire::CLIENT_FRAME_BYTES_CEILING;
 use raft_kv_store::typed::TypedTxn;
 use serde_json::{Value, json};
@@ -44,7 +44,10 @@ pub(super) async fn run(
             "the transaction can delete every key; add --allow-delete-all",
         ));
     }
-    let result = client.txn(txn.into()).await?;
+    let txn = Txn::from(txn);
+    // A node cannot decode a transaction that is nested too deeply, and would close the connection.
+    txn.validate().map_err(ClientError::Api)?;
+    let result = client.txn(txn).await?;
     let printed = if output.json {
         output.json(&without_receipts(json!(result)))
     } else {
