@@ -68,9 +68,9 @@ fn every_job_registers_its_clone_of_the_store() {
 #[test]
 fn only_the_owner_of_the_disk_orders_its_tasks() {
     let mut found = code_lines("core/replica/src/replica", |line| line.contains("StorageTask::"));
-    let allowed = ["core/replica/src/replica/storage", "core/replica/src/replica/tests"];
+    let allowed = ["core/replica/src/storage", "core/replica/src/replica/tests"];
     found.retain(|line| !allowed.iter().any(|path| line.starts_with(path)));
-    assert_none(&found, "decide this in core/replica/src/replica/storage");
+    assert_none(&found, "decide this in core/replica/src/storage");
 }
 
 #[test]

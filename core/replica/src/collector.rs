@@ -1,6 +1,9 @@
 //! Collects the [status reports](raft_kv_protocol::telemetry) of a replica.
 
-use crate::replica::{Effects, Envelope, PeerBody, Replica};
+use crate::Effects;
+use crate::Envelope;
+use crate::PeerBody;
+use crate::Replica;
 use raft_kv_consensus::{AppendResult, Body, Event, VoteRejection};
 use raft_kv_protocol::telemetry::{EVENTS_MAX, MessageKind, SentMessage, StatusReport};
 use raft_kv_protocol::time::Instant;

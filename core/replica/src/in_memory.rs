@@ -4,8 +4,13 @@
 //! when each piece is done, and when the replica learns the result. Messages and replies stay in
 //! the effects.
 
-use crate::replica::storage::{CloneHolder, StorageInput};
-use crate::replica::{Effects, Fetch, Fetched, Input, Job, Recall};
+use crate::Effects;
+use crate::Fetch;
+use crate::Fetched;
+use crate::Input;
+use crate::Job;
+use crate::Recall;
+use crate::storage::{CloneHolder, StorageInput};
 use raft_kv_consensus::Entry;
 use raft_kv_log::wal::{DiskWrite, LogRange, Snapshot, snapshot};
 use raft_kv_protocol::bytes::Bytes;

@@ -105,16 +105,42 @@
 #![warn(missing_docs)]
 
 mod collector;
+mod config;
+mod effects;
+mod health;
 #[doc(hidden)]
 pub mod in_memory;
+mod input;
+mod jobs;
 pub mod lifecycle;
 pub mod link;
+mod message;
+mod recall;
 mod replica;
+mod requests;
+mod settings;
+mod standing;
+mod state;
+pub mod storage;
 
 pub use collector::Collector;
-pub use replica::{
-    Availability, Checked, ClockMessage, Config, Dropped, Effects, Envelope, Fetch, Fetched,
-    Freshness, Input, Job, JobKind, JobResult, Leadership, LogRead, LogUpkeep, LoginSetup,
-    Overview, PeerBody, QuotaMessage, ReadView, Recall, Replica, SpeedMessage, Standing,
-    StateCheckId, StateCheckMessage, Stop, Testimony, Viewed, Written, storage,
-};
+pub use config::Config;
+pub use effects::{Dropped, Effects, LogUpkeep, Stop};
+pub use health::availability::Availability;
+pub use health::clocks::ClockMessage;
+pub use health::freshness::Freshness;
+pub use health::history_check::Testimony;
+pub use health::speed_check::SpeedMessage;
+pub use health::state_check::{StateCheckId, StateCheckMessage};
+pub use input::Input;
+pub use jobs::{Job, JobKind, JobResult};
+pub use message::{Envelope, PeerBody};
+pub use recall::{Leadership, Recall};
+pub use replica::{Overview, Replica};
+pub use requests::authentication::LoginSetup;
+pub use requests::checked::Checked;
+pub use requests::plain_response::Written;
+pub use requests::read_view::{ReadView, Viewed};
+pub use settings::quota::QuotaMessage;
+pub use standing::Standing;
+pub use storage::fetches::{Fetch, Fetched, LogRead};

@@ -55,8 +55,11 @@ mod window;
 pub use frame::PeerFrame;
 pub use packet::{Lane, PACKET_BYTES_MAX, Packet, Part, Prefix};
 
+use crate::Envelope;
+use crate::Input;
+use crate::PeerBody;
+use crate::Replica;
 use crate::link::packet::{MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES};
-use crate::replica::{Envelope, Input, PeerBody, Replica};
 use peer::Peer;
 use raft_kv_consensus::{Configuration, Member};
 use raft_kv_protocol::config::Timing;

@@ -5,122 +5,64 @@
 //! requests fail immediately instead of timing out. Clients can then retry reads, and also writes
 //! with a session, which are idempotent. For clients that do not retry, the node does so itself.
 //!
-//! A replica consists of *parts*. Each owns its state, reads Raft and the store through a `&State`,
-//! and returns what it has decided. Only the *wiring*, the methods of [`Replica`], changes Raft,
-//! the store or the effects. [`Replica::effects_within`] shows in which order the parts run.
+//! A replica consists of *parts*, which are in `requests`, `storage`, `health` and `settings`. Each
+//! owns its state, reads Raft and the store through a `&State`, and returns what it has decided.
+//! Only the *wiring*, the methods of [`Replica`] in this module, changes Raft, the store or the
+//! effects. [`Replica::effects_within`] shows in which order the parts run.
 
-// The interface.
-mod effects;
-mod input;
-mod standing;
-
-// The wiring.
 mod apply;
+mod background;
 mod directives;
-mod disk;
-mod duties;
-mod freshness;
-mod histories;
+mod history_check;
 mod memory;
 mod proposing;
-mod requests;
 mod responses;
+mod routing;
 mod snapshots;
 mod status;
-
-// The parts.
-mod administration;
-mod admission;
-mod authentication;
-mod availability;
-mod barriers;
-mod calls;
-mod checked;
-mod clocks;
-mod config;
-mod excerpt;
-mod fetches;
-mod forwards;
-mod garbage;
-mod inquiries;
-mod jobs;
-mod log_reads;
-mod maintenance;
-mod message;
-mod profile;
-mod proposals;
-mod queries;
-mod quota;
-mod read_view;
-mod records;
-mod remainders;
-mod renewal_rounds;
-mod renewals;
-mod replica_counts;
-mod speed_check;
-mod state;
-mod state_check;
-pub mod storage;
-mod ticks;
-mod version;
-mod witness;
-mod writes;
-mod written;
-
+mod store_files;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
-pub use authentication::LoginSetup;
-pub use availability::Availability;
-pub use checked::Checked;
-pub use clocks::ClockMessage;
-pub use config::Config;
-pub use effects::{Dropped, Effects, LogUpkeep, Stop};
-pub use fetches::{Fetch, Fetched, LogRead};
-pub use freshness::Freshness;
-pub use histories::Recall;
-pub use input::Input;
-pub use jobs::{Job, JobKind, JobResult};
-pub use message::{Envelope, PeerBody};
-pub use quota::QuotaMessage;
-pub use read_view::{ReadView, Viewed};
-pub use speed_check::SpeedMessage;
-pub use standing::Standing;
-pub use state_check::{StateCheckId, StateCheckMessage};
 pub use status::Overview;
-pub use witness::{Leadership, Testimony};
-pub use written::Written;
 
-use crate::replica::administration::Administration;
-use crate::replica::authentication::Authentication;
-use crate::replica::availability::AvailabilityTracker;
-use crate::replica::barriers::Barriers;
-use crate::replica::calls::{Attempt, Calls};
-use crate::replica::clocks::Clocks;
+use crate::config::Config;
+use crate::effects::{Dropped, Effects};
+use crate::health::availability::AvailabilityTracker;
+use crate::health::clocks::Clocks;
+use crate::health::history_check::Witness;
+use crate::health::lease_clock::Ticks;
+use crate::health::speed_check::SpeedCheck;
+use crate::health::state_check::StateChecks;
+use crate::input::Input;
+use crate::jobs::Job;
+use crate::jobs::Work;
+use crate::message::{Envelope, PeerBody};
 use crate::replica::directives::Directives;
-use crate::replica::fetches::Spools;
-use crate::replica::forwards::Forwards;
-use crate::replica::garbage::Garbage;
-use crate::replica::inquiries::Inquiries;
-use crate::replica::jobs::Work;
-use crate::replica::log_reads::PageEnds;
-use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
-use crate::replica::profile::Publisher;
-use crate::replica::proposals::Proposals;
-use crate::replica::queries::Queries;
-use crate::replica::quota::Quotas;
-use crate::replica::records::{Origin, Records, RequestId};
-use crate::replica::renewal_rounds::RenewalRounds;
-use crate::replica::replica_counts::ReplicaCounts;
 use crate::replica::snapshots::Snapshots;
-use crate::replica::speed_check::SpeedCheck;
-use crate::replica::state::State;
-use crate::replica::state_check::StateChecks;
-use crate::replica::storage::{CloneHolder, Storage};
-use crate::replica::ticks::Ticks;
-use crate::replica::version::Versions;
-use crate::replica::witness::Witness;
-use crate::replica::writes::Writes;
+use crate::requests::administration::Administration;
+use crate::requests::authentication::Authentication;
+use crate::requests::barriers::Barriers;
+use crate::requests::batches::Proposals;
+use crate::requests::calls::{Attempt, Calls};
+use crate::requests::forwards::Forwards;
+use crate::requests::log_reads::PageEnds;
+use crate::requests::lost_forwards::Inquiries;
+use crate::requests::records::{Origin, Records, RequestId};
+use crate::requests::renewal_rounds::RenewalRounds;
+use crate::requests::replica_counts::ReplicaCounts;
+use crate::requests::results::Queries;
+use crate::requests::write_queue::Writes;
+use crate::requests::{admission, lost_forwards, results};
+use crate::settings::maintenance::{Maintenance, SUBSCRIPTION};
+use crate::settings::profile::Publisher;
+use crate::settings::quota::Quotas;
+use crate::settings::version::Versions;
+use crate::state::State;
+use crate::storage::fetches::Fetch;
+use crate::storage::fetches::Spools;
+use crate::storage::garbage::Garbage;
+use crate::storage::{CloneHolder, Storage};
 use raft_kv_consensus::{
     self as raft, Durable, Hint, Output, Raft, RestoreError, SnapshotWrite, WriteBatch,
 };
@@ -416,7 +358,7 @@ impl Replica {
         self.serve_reads();
         self.complete_counts();
         self.serve_queries(accounts);
-        self.page_ends.release(|ticket| queries::is_deferred(&self.records, ticket));
+        self.page_ends.release(|ticket| results::is_deferred(&self.records, ticket));
         self.records.shrink();
         self.release_snapshot();
         self.direct_driver();
@@ -508,7 +450,7 @@ impl Replica {
                 }
             }
             PeerBody::Inquire { tickets } => {
-                for ticket in inquiries::lost(from, tickets, &self.records) {
+                for ticket in lost_forwards::lost(from, tickets, &self.records) {
                     let response = Err(Error::OutcomeUnknown);
                     self.send(from, PeerBody::Forwarded { ticket, response });
                 }

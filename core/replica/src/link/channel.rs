@@ -9,10 +9,12 @@
 //! therefore vouches for the peer once per heartbeat, up to its own timeout. Whether another leader
 //! would do better is decided by a [trial](super::trial).
 
+use crate::Envelope;
+use crate::Input;
+use crate::PeerBody;
 use crate::link::lane::{Receiver, SMALL_MESSAGE_BYTES_MAX, Sender};
 use crate::link::window::Window;
 use crate::link::{Lane, Output, Packet, Part, Prefix, Settings, violation};
-use crate::replica::{Envelope, Input, PeerBody};
 use raft_kv_protocol::binary;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;

@@ -1,8 +1,8 @@
 //! The two ends of a [`Lane`]: one cuts messages into pieces, and the other joins them.
 
+use crate::PeerBody;
 use crate::link::packet::{LANE_PARTS_MAX, MESSAGE_BYTES_MAX};
 use crate::link::{Lane, Part, Prefix, violation};
-use crate::replica::PeerBody;
 use raft_kv_consensus::{Body, Message};
 use raft_kv_protocol::binary;
 use raft_kv_protocol::bytes::Bytes;

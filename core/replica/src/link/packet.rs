@@ -1,6 +1,6 @@
 //! What a link carries after its hellos.
 
-use crate::replica::PeerBody;
+use crate::PeerBody;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::REQUEST_BYTES_CEILING;
 use raft_kv_protocol::wire::PeerId;

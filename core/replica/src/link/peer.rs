@@ -1,10 +1,10 @@
 //! The connections with one peer: dialing, the handshake, and the replacement of the link.
 
+use crate::Input;
 use crate::link::channel::Channel;
 use crate::link::{
     ConnectionId, Failure, Local, Output, Packet, PeerFrame, Settings, is_namesake, violation,
 };
-use crate::replica::Input;
 use raft_kv_consensus::Member;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{NodeId, Process, Ticket};

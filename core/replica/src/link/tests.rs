@@ -1,7 +1,10 @@
 use super::channel::Channel;
 use super::*;
+use crate::Leadership;
+use crate::StateCheckId;
+use crate::StateCheckMessage;
+use crate::Testimony;
 use crate::link::{Lane, Packet, Part, Prefix};
-use crate::replica::{Leadership, StateCheckId, StateCheckMessage, Testimony};
 use raft_kv_consensus::{Body, Durable, Entry, Member, Message, Payload, VoteRejection};
 use raft_kv_protocol::api::{Caller, Condition, Write};
 use raft_kv_protocol::id::{EntryId, Incarnation, Index, Round, StartId, StreamId, Ticket};

@@ -1,10 +1,11 @@
 //! Applies committed entries to the store, and responds to the writes that proposed them.
 
-use crate::replica::jobs::{Answer, Done, Executed, Job, JobResult};
-use crate::replica::proposals::{Proposal, work_of};
-use crate::replica::records::{Record, RequestId, Stage};
-use crate::replica::storage::CloneHolder;
-use crate::replica::{PeerBody, Replica};
+use crate::PeerBody;
+use crate::Replica;
+use crate::jobs::{Answer, Done, Executed, Job, JobResult};
+use crate::requests::batches::{Proposal, work_of};
+use crate::requests::records::{Record, RequestId, Stage};
+use crate::storage::CloneHolder;
 use raft_kv_consensus::{LogSize, Payload};
 use raft_kv_protocol::api::{Batch, Batched, Caller, Command, Packed, Write};
 use raft_kv_protocol::bytes::Bytes;

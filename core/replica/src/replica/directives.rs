@@ -1,8 +1,8 @@
 //! Turns the conditions that a driver must act on into effects, so that it need not poll for them.
 
-use crate::replica::Replica;
-use crate::replica::availability::Availability;
-use crate::replica::effects::{LogUpkeep, Stop};
+use crate::Replica;
+use crate::effects::{LogUpkeep, Stop};
+use crate::health::availability::Availability;
 use std::mem::replace;
 
 /// What the driver was last told.

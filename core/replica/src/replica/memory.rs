@@ -1,6 +1,6 @@
-//! Frees the store's [garbage](super::garbage), and keeps its memory dense.
+//! Frees the store's [garbage](crate::storage::garbage), and keeps its memory dense.
 
-use crate::replica::Replica;
+use crate::Replica;
 use raft_kv_protocol::id::Revision;
 
 impl Replica {
@@ -42,7 +42,7 @@ impl Replica {
         self.storage.clones.update(&self.state);
     }
 
-    /// Whether the last [`Input::Idle`](super::Input::Idle) has found work. The
+    /// Whether the last [`Input::Idle`](crate::Input::Idle) has found work. The
     /// [deadline](Replica::deadline) is then due.
     pub fn is_defragmenting(&self) -> bool {
         self.is_defragmenting

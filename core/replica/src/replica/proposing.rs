@@ -1,8 +1,8 @@
 //! Appends a leader's commands to the log, in the order in which it has started them.
 
-use crate::replica::Replica;
-use crate::replica::proposals::{OpenBatch, Proposal};
-use crate::replica::records::{ClientWrite, Origin, RequestId, Slot, Stage};
+use crate::Replica;
+use crate::requests::batches::{OpenBatch, Proposal};
+use crate::requests::records::{ClientWrite, Origin, RequestId, Slot, Stage};
 use raft_kv_consensus as raft;
 use raft_kv_protocol::api::{BATCH_VERSION, Batch, Batched, Caller, Command, Write};
 use raft_kv_protocol::bytes::Bytes;

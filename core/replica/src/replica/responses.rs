@@ -1,15 +1,18 @@
 //! Completes or fails the requests that are pending.
 
-use crate::replica::admission::OVERLOADED;
-use crate::replica::forwards::{self, Forward};
-use crate::replica::jobs::{JobSource, Query};
-use crate::replica::log_reads::{self, PageReader};
-use crate::replica::queries::Source;
-use crate::replica::records::{ClientRead, ClientWrite, Origin, Record, RequestId, Stage};
-use crate::replica::storage::CloneHolder;
-use crate::replica::version::check_write;
-use crate::replica::writes::Waiting;
-use crate::replica::{PeerBody, ReadView, Replica, Written};
+use crate::PeerBody;
+use crate::ReadView;
+use crate::Replica;
+use crate::Written;
+use crate::jobs::{JobSource, Query};
+use crate::requests::admission::OVERLOADED;
+use crate::requests::forwards::{self, Forward};
+use crate::requests::log_reads::{self, PageReader};
+use crate::requests::records::{ClientRead, ClientWrite, Origin, Record, RequestId, Stage};
+use crate::requests::results::Source;
+use crate::requests::write_queue::Waiting;
+use crate::settings::version::check_write;
+use crate::storage::CloneHolder;
 use raft_kv_consensus::{Entry, Hint};
 use raft_kv_log::wal::LogRange;
 use raft_kv_protocol::api::{Command, LeaseInfo, Outcome, Read, Write};

@@ -2,15 +2,18 @@
 //!
 //! A snapshot is a clone of the store, which costs only what is replaced while it is held. Most
 //! snapshots merely cut the log in memory, and a restart [rebuilds](raft_kv_log::wal::Rebuild) them
-//! from the log on disk. The [storage](super::storage) decides which become checkpoints.
+//! from the log on disk. The [storage](crate::storage) decides which become checkpoints.
 //!
-//! A leader has its driver encode a snapshot into a [file](super::fetches), and sends that. The
+//! A leader has its driver encode a snapshot into a [file](crate::storage::fetches), and sends that. The
 //! follower writes the chunks to a file, drops its old state, and loads the file as it would after
 //! a restart.
 
-use crate::replica::message::TESTIMONY_VERSION;
-use crate::replica::storage::CloneHolder;
-use crate::replica::{Dropped, Fetched, LogRead, Replica};
+use crate::Dropped;
+use crate::Fetched;
+use crate::LogRead;
+use crate::Replica;
+use crate::message::TESTIMONY_VERSION;
+use crate::storage::CloneHolder;
 use raft_kv_consensus::internal::injected::{Bug, injected};
 use raft_kv_consensus::{self as raft, ChunkRequest, Hint, LogSize};
 use raft_kv_log::wal::Snapshot;

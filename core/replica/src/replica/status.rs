@@ -1,6 +1,9 @@
 //! What a driver can read from a replica.
 
-use crate::replica::{Availability, Freshness, Replica, Standing};
+use crate::Availability;
+use crate::Freshness;
+use crate::Replica;
+use crate::Standing;
 use raft_kv_consensus::{DiskHealth, Entry, NotReady, Progress, Raft, SnapshotMeta};
 use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::api::Alarm;
@@ -214,7 +217,7 @@ impl Replica {
 
     /// The applied state with the latest configuration. Takes constant time. Returns `None` while
     /// the state is being loaded. A driver that keeps it steps
-    /// [`Input::Backup`](super::Input::Backup) instead.
+    /// [`Input::Backup`](crate::Input::Backup) instead.
     pub fn clone_state(&self) -> Option<Snapshot> {
         let time = self.state.applied_time();
         let configuration = self.state.raft.configuration();

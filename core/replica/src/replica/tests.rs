@@ -17,7 +17,7 @@ mod value_files;
 mod values;
 
 use super::*;
-use crate::replica::storage::{StorageInput, StorageTask};
+use crate::storage::{StorageInput, StorageTask};
 use raft_kv_consensus::{Entry, HardState, Member, Payload};
 use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::api::{AuthChange, Caller, Command, Condition, Read, WatchRequest, Write};
@@ -31,7 +31,7 @@ use std::time::Duration;
 
 /// The only voter, with `commands` in its log. It has applied as many of the first `commit` as it
 /// can.
-pub(super) fn restored(commands: Vec<Vec<u8>>, commit: u64) -> Replica {
+pub(crate) fn restored(commands: Vec<Vec<u8>>, commit: u64) -> Replica {
     let id = NodeId(1);
     let incarnation = Incarnation(1);
     let members = vec![Member { id, address: "a:1".to_owned(), incarnation }];
@@ -53,7 +53,7 @@ pub(super) fn restored(commands: Vec<Vec<u8>>, commit: u64) -> Replica {
     replica
 }
 
-pub(super) fn encode(write: Write) -> Vec<u8> {
+pub(crate) fn encode(write: Write) -> Vec<u8> {
     Command::new(None, write).encode().to_vec()
 }
 
@@ -79,19 +79,19 @@ fn run(replica: &mut Replica, is_done: impl Fn(&Replica) -> bool) -> Option<Resp
 }
 
 /// A leader that has committed nothing of its own term.
-pub(super) fn elected(commands: Vec<Vec<u8>>) -> Replica {
+pub(crate) fn elected(commands: Vec<Vec<u8>>) -> Replica {
     let mut replica = restored(commands, 0);
     replica.step(replica.deadline(), Input::Wake);
     run(&mut replica, |replica| replica.state.raft.leader().is_some());
     replica
 }
 
-pub(super) fn call(replica: &mut Replica, request: impl Into<Request>) -> Response {
+pub(crate) fn call(replica: &mut Replica, request: impl Into<Request>) -> Response {
     submit(replica, request);
     run(replica, |_| false).expect("the node responds")
 }
 
-pub(super) fn set(key: &str) -> Write {
+pub(crate) fn set(key: &str) -> Write {
     Write::set(key.into(), "value".into(), Condition::Any)
 }
 

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, SECOND, STEP, compare, large, put};
 use super::*;
-use crate::replica::storage::{DiskSpace, Volume};
+use crate::storage::{DiskSpace, Volume};
 use raft_kv_consensus::{Change, DiskHealth, NotReady};
 use raft_kv_protocol::api::WatchEvent;
 use raft_kv_protocol::request::Stall;

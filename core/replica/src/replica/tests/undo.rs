@@ -1,7 +1,7 @@
 //! When a node takes a checkpoint for its compacted changes, and when it gives them up.
 
 use super::*;
-use crate::replica::storage::{DiskCapacity, DiskSpace, Volume};
+use crate::storage::{DiskCapacity, DiskSpace, Volume};
 use raft_kv_protocol::api::{Delete, KeyRange, Op, UNDO_VERSION};
 use raft_kv_protocol::id::Revision;
 use raft_kv_protocol::request::{FullDisk, Stall};
