@@ -13,7 +13,7 @@ permissions:
 env:
   CARGO_INCREMENTAL: 0
   # etcd, Go and the Go suites come from Debian unstable as it was at this moment, so that no upload
-  # to Debian can block a release. tests/compat/README.md says how to move it.
+  # to Debian can block a release. tests/long/compat/README.md says how to move it.
   DEBIAN_MIRROR: https://snapshot.debian.org/archive/debian/20261030T120000Z/
 
 jobs:

@@ -1,36 +1,36 @@
 //! Entry points for coverage-guided fuzzing. The `properties` test target runs the same checks on
 //! seeded random input.
 
-#[path = "../../tests/properties/archives.rs"]
+#[path = "../../tests/core/properties/archives.rs"]
 mod archives;
-#[path = "../../tests/properties/arguments.rs"]
+#[path = "../../tests/node/properties/arguments.rs"]
 mod arguments;
-#[path = "../../tests/properties/checkpoints.rs"]
+#[path = "../../tests/core/properties/checkpoints.rs"]
 mod checkpoints;
 #[path = "../../tests/common/cluster.rs"]
 mod cluster;
-#[path = "../../tests/properties/commands.rs"]
+#[path = "../../tests/core/properties/commands.rs"]
 mod commands;
 #[path = "../../tests/common/disk.rs"]
 mod disk;
-#[path = "../../tests/properties/edit.rs"]
+#[path = "../../tests/common/edit.rs"]
 mod edit;
-#[path = "../../tests/properties/etcd_snapshots.rs"]
+#[path = "../../tests/node/properties/etcd_snapshots.rs"]
 mod etcd_snapshots;
-#[path = "../../tests/properties/frames.rs"]
+#[path = "../../tests/core/properties/frames.rs"]
 mod frames;
 #[path = "../../tests/common/heap.rs"]
 mod heap;
-#[path = "../../tests/properties/http.rs"]
+#[path = "../../tests/node/properties/http.rs"]
 mod http;
-#[path = "../../tests/properties/logs.rs"]
+#[path = "../../tests/core/properties/logs.rs"]
 mod logs;
-#[path = "../../tests/properties/peers.rs"]
+#[path = "../../tests/core/properties/peers.rs"]
 mod peers;
 #[path = "../../tests/common/samples.rs"]
 #[allow(dead_code, reason = "some samples are used only by the format tests")]
 mod samples;
-#[path = "../../tests/properties/snapshots.rs"]
+#[path = "../../tests/core/properties/snapshots.rs"]
 mod snapshots;
 #[path = "../../tests/common/tape.rs"]
 mod tape;

@@ -1,7 +1,7 @@
 //! Smoke test of both binaries.
 //!
 //! Cargo builds a package's binaries for `cargo test` only if the package has an integration test.
-//! The tests in the top-level `tests/processes` and `tests/e2e` run the binaries built for this
+//! The tests in the top-level `tests/node` and `web/e2e` run the binaries built for this
 //! one.
 
 use std::process::Command;

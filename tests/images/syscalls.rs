@@ -3,7 +3,7 @@
 //! The test binary defines the C library's functions itself, and the linker prefers these
 //! definitions. The node's code is therefore tested as it ships, and a file operation that is added
 //! to it is intercepted without any change here. Only `fallocate` and `statvfs` are missed, because
-//! rustix calls the kernel directly. `tests/processes/full_disk.rs` covers those.
+//! rustix calls the kernel directly. `tests/node/full_disk.rs` covers those.
 
 #![allow(unsafe_code, reason = "it defines and calls functions of the C library")]
 

@@ -1,6 +1,5 @@
 //! Plays every lesson and checks its claims. web/lessons/README.md shows how to trace one lesson.
 
-#[path = "lessons/player.rs"]
 mod player;
 
 use raft_web::learn::clip::Clip;

@@ -1,6 +1,6 @@
 //! The page's controllers in a real DOM. Run with `wasm-pack test --headless --chrome web`.
 //!
-//! These tests dispatch synthetic events and control the clock. tests/e2e uses real input.
+//! These tests dispatch synthetic events and control the clock. web/e2e uses real input.
 
 #![cfg(target_arch = "wasm32")]
 

@@ -9,7 +9,7 @@ sample() {
 }
 
 # The order of this run's goroutines can differ each time.
-cargo run --quiet --manifest-path ../../tests/traces/Cargo.toml --target-dir ../../target/traces \
+cargo run --quiet --manifest-path ../../check/tests/traces/Cargo.toml --target-dir ../../target/traces \
     lab refuses-equal-logs 1 >refuses-equal-logs.jsonl
 
 sample truncates-always 17 110

@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`: real nodes under real faults. The program itself is in tests/chaos.
+//! `cargo xtask chaos`: real nodes under real faults. The program itself is in tests/long/chaos.
 
 use crate::run::{self, Result, cargo};
 use crate::tools;

@@ -1,4 +1,4 @@
-//! `cargo xtask compat`: runs programs written for etcd on raft-kv. The checks are in tests/compat.
+//! `cargo xtask compat`: runs programs written for etcd on raft-kv. The checks are in tests/long/compat.
 
 use crate::run::{self, Result, cargo};
 use crate::steps::{Step, run_steps};
@@ -108,7 +108,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
 
 fn differ(seeds: &str) -> Result {
     let etcd = tools::etcd()?;
-    let python = tools::python_with("tests/compat/requirements.txt")?;
+    let python = tools::python_with("tests/long/compat/requirements.txt")?;
     run::run(script(&python, "on_cluster.py")?.args(["differ", "--seeds", seeds]).env("ETCD", etcd))
 }
 
@@ -197,7 +197,7 @@ fn go_e2e() -> Result {
 fn patroni() -> Result {
     let program = |variable, name| match tools::find(variable, name)? {
         Some(found) => Ok(found),
-        None => tools::python_with("tests/compat/requirements-patroni.txt")
+        None => tools::python_with("tests/long/compat/requirements-patroni.txt")
             .map(|python| python.with_file_name(name)),
     };
     let programs = [
@@ -212,7 +212,7 @@ fn patroni() -> Result {
 
 fn examples() -> Result {
     // The examples leave the versions of their library's dependencies open.
-    tools::python_with("tests/compat/requirements.txt")?;
+    tools::python_with("tests/long/compat/requirements.txt")?;
     let python = tools::python_with("examples/python/requirements.txt")?;
     run::run(script(&python, "on_cluster.py")?.arg("examples"))
 }
@@ -240,7 +240,7 @@ fn chart() -> Result {
         ("PROMTOOL", tools::prometheus("PROMTOOL", "promtool")?),
     ];
     tools::nftables()?;
-    with_artifacts(&tools::python_with("tests/compat/requirements.txt")?, "chart.py", programs)
+    with_artifacts(&tools::python_with("tests/long/compat/requirements.txt")?, "chart.py", programs)
 }
 
 fn kubeadm() -> Result {
@@ -287,17 +287,17 @@ fn consumer<const N: usize>(name: &str, flags: &[&str], programs: [(&str, PathBu
     )
 }
 
-/// Builds the programs, and returns the command that runs a script of tests/compat on them.
+/// Builds the programs, and returns the command that runs a script of tests/long/compat on them.
 fn script(python: &Path, name: &str) -> Result<Command> {
     run::run(&mut cargo(["build", "--release", "--package", "raft-kv", "--bins"]))?;
     script_on(python, name)
 }
 
-/// Returns the command that runs a script of tests/compat on the programs as they are.
+/// Returns the command that runs a script of tests/long/compat on the programs as they are.
 fn script_on(python: &Path, name: &str) -> Result<Command> {
     let mut command = Command::new(python);
     // -B keeps bytecode files out of the source tree.
-    command.arg("-B").arg(Path::new("tests/compat").join(name));
+    command.arg("-B").arg(Path::new("tests/long/compat").join(name));
     command.env("RAFT_BIN", run::target_dir()?.join("release/raft-kv"));
     Ok(command)
 }

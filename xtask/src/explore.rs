@@ -1,4 +1,4 @@
-//! `cargo xtask explore`: runs the large explorations of the model checker in tests/explore.
+//! `cargo xtask explore`: runs the large explorations of the model checker in tests/long/explore.
 
 use crate::run::{self, cargo};
 

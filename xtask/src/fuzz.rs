@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: coverage-guided fuzzing of the functions in tests/properties.
+//! `cargo xtask fuzz`: coverage-guided fuzzing of the functions in tests/core/properties.
 
 use crate::run::{self, Result};
 use crate::tools;
@@ -68,7 +68,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     if found.is_empty() {
         Ok(())
     } else {
-        Err(format!("{} failed; make each input a test in tests/properties", found.join(", ")))
+        Err(format!("{} failed; make each input a test in tests/core/properties", found.join(", ")))
     }
 }
 

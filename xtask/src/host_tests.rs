@@ -29,7 +29,7 @@ pub(crate) fn run() -> Result {
     let mut jobs = Vec::from_iter(messages.iter().filter_map(Job::from_message));
     jobs.push(Job { name: "doctests".into(), command: cargo(["test", "--workspace", "--doc"]) });
     // The process tests take longest, so they start first.
-    jobs.sort_by_key(|job| job.name != "tests/processes");
+    jobs.sort_by_key(|job| job.name != "tests/node");
     let cores = thread::available_parallelism().map_or(1, usize::from);
     jobs[0].command.arg(format!("--test-threads={}", PROCESS_TESTS_PER_CORE * cores));
     println!("Running {} test programs. The process tests take a few minutes.", jobs.len());
@@ -63,7 +63,7 @@ fn cargo_messages(mut build: Command) -> Result<Vec<Value>> {
 }
 
 /// Checks that the demo, and the smallest selections with the core, need nothing but the build of
-/// all tests. A test in tests/tidy.rs finds the usual cause of a difference.
+/// all tests. A test in tests/tidy finds the usual cause of a difference.
 fn check_that_the_build_is_shared() -> Result {
     let library = |package| cargo(["build", "--lib", "--package", package]);
     let libraries = |build| -> Result<Vec<Value>> {

@@ -16,8 +16,8 @@ const ESLINT_CONFIG: &str = "xtask/eslint.config.mjs";
 
 /// Go files that are made to be copied into another package, and the directory of such a package.
 const GO_KITS: [(&str, &str); 2] = [
-    ("examples/traces/labkit.go", "tests/traces/lab"),
-    ("examples/traces/tracer.go", "tests/traces/loggers"),
+    ("examples/traces/labkit.go", "check/tests/traces/lab"),
+    ("examples/traces/tracer.go", "check/tests/traces/loggers"),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -310,7 +310,7 @@ mod tests {
             ("examples/old.py", ""),
             ("examples/untyped.py", ""),
             ("src/lib.rs", "#![no_std]\n"),
-            ("tests/compat/lag.py", ""),
+            ("tests/long/compat/lag.py", ""),
             ("tests/fixtures/make.py", ""),
             ("tests/lab/lab_test.go", ""),
             ("web/boot.js", ""),
@@ -328,7 +328,10 @@ mod tests {
         let exceptions = parse_exceptions(list, &sources).unwrap();
         let selected = CHECKS.map(|it| (it.name, it.select(&sources, &exceptions).join(" ")));
         let expected = [
-            ("ruff", "bin/tool examples/untyped.py tests/compat/lag.py tests/fixtures/make.py"),
+            (
+                "ruff",
+                "bin/tool examples/untyped.py tests/long/compat/lag.py tests/fixtures/make.py",
+            ),
             ("mypy", "bin/tool tests/fixtures/make.py"),
             ("gofmt", "tests/lab/lab_test.go"),
             ("go-vet", "tests/lab/lab_test.go"),
@@ -345,7 +348,7 @@ mod tests {
             ("examples/gone.py ruff", ":2: examples/gone.py does not exist"),
             ("examples/old.py", "checks that read it: ruff, mypy"),
             ("examples/old.py ruff eslint", "checks that read it: ruff, mypy"),
-            ("tests/compat/lag.py mypy", "checks that read it: ruff"),
+            ("tests/long/compat/lag.py mypy", "checks that read it: ruff"),
         ] {
             let error = parse_exceptions(&format!("\n{line}\n"), &sample()).unwrap_err();
             assert!(error.contains(expected), "{line}: {error}");

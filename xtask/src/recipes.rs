@@ -22,5 +22,5 @@ pub(crate) fn run() -> Result {
     let path = env::join_paths(dirs).map_err(|error| format!("cannot extend PATH ({error})"))?;
     let modules = fs::canonicalize(&modules).map_err(file_error(&modules))?;
     let mut command = Command::new(python);
-    run::run(command.args(["-B", "tests/docs/recipes.py"]).arg(modules).env("PATH", path))
+    run::run(command.args(["-B", "tests/long/docs/recipes.py"]).arg(modules).env("PATH", path))
 }

@@ -21,7 +21,7 @@ const LYCHEE_VERSION: &str = "0.23.0";
 const AXE_VERSION: &str = "4.14.2";
 const SHELLCHECK_PACKAGE: &str = "shellcheck=0.11.0";
 const GO_PACKAGE: &str = "go-nocgo=1.26.3";
-/// The lab in tests/traces needs testing/synctest.
+/// The lab in check/tests/traces needs testing/synctest.
 const GO_VERSION_MIN: [u32; 2] = [1, 25];
 const JAVASCRIPT_LINTERS: [&str; 5] = [
     "eslint@10.17.0",

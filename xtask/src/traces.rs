@@ -27,8 +27,14 @@ pub(crate) fn run() -> Result {
     run::run(cargo(["test", "-p", "raft-kv-check", "--test", "example"]).env("TRACE_SEEDS", "30"))?;
     run::run(labs()?.args(["--skip", "measure"]))?;
     run::run(
-        cargo(["run", "--locked", "--manifest-path", "tests/traces/Cargo.toml", "--target-dir"])
-            .arg(run::target_dir()?.join("traces"))
-            .envs([("GO", &go), ("JAVAC", &javac), ("JAVA", &javac.with_file_name("java"))]),
+        cargo([
+            "run",
+            "--locked",
+            "--manifest-path",
+            "check/tests/traces/Cargo.toml",
+            "--target-dir",
+        ])
+        .arg(run::target_dir()?.join("traces"))
+        .envs([("GO", &go), ("JAVAC", &javac), ("JAVA", &javac.with_file_name("java"))]),
     )
 }

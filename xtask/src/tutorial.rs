@@ -12,7 +12,7 @@ pub(crate) fn run() -> Result {
     let packages = tools::go_packages()?;
     let packages = path::absolute(&packages).map_err(file_error(&packages))?;
     let programs = ["tutorial-go", "tutorial"].map(|name| debug.join("examples").join(name));
-    // The flags and the cache are those of tests/compat/go_suites.py, which builds the client too.
+    // The flags and the cache are those of tests/long/compat/go_suites.py, which builds the client too.
     run::run(
         Command::new(packages.join("usr/bin/go"))
             .args(["build", "-trimpath", "-gcflags=all=-l -dwarf=false", "-o"])
@@ -24,7 +24,7 @@ pub(crate) fn run() -> Result {
             .env("GOCACHE", packages.join("build/cache")),
     )?;
     let mut python = Command::new(tools::python_with("examples/python/requirements.txt")?);
-    python.args(["-B", "tests/docs/tutorial.py"]).args(programs);
+    python.args(["-B", "tests/long/docs/tutorial.py"]).args(programs);
     python.env("ETCDCTL", tools::etcdctl()?);
     run::run(python.env("RAFT_BIN", debug.join("raft-kv")))
 }

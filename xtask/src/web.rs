@@ -203,7 +203,7 @@ fn gzip(content: &[u8], profile: Profile) -> Vec<u8> {
     gzipped
 }
 
-/// Builds the page and runs tests/e2e with these test harness arguments.
+/// Builds the page and runs web/e2e with these test harness arguments.
 pub(crate) fn end_to_end(profile: Profile, arguments: &[&str]) -> Result {
     run::both(|| tools::browser().and_then(|()| tools::axe()), || build(profile))?;
     // The binaries embed the page.

@@ -22,7 +22,8 @@
 mod arena;
 
 use mimalloc::MiMalloc;
-use raft_kv_server::{MemoryGauge, MemoryReading, ProcessMemory};
+use raft_kv_system::gauge::{MemoryGauge, MemoryReading};
+use raft_kv_system::process::ProcessMemory;
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};

@@ -5,7 +5,7 @@
 //!
 //! ```
 //! let arguments = vec!["raft-cli".into(), "--version".into()];
-//! let code = raft_kv_cli::main(arguments, raft_kv_cli::Page::default());
+//! let code = raft_kv_cli::main(arguments, raft_kv_cli::Embedded::default());
 //! assert_eq!(code, std::process::ExitCode::SUCCESS);
 //! ```
 //!
@@ -94,9 +94,17 @@ pub mod testing {
     pub use crate::args::{Parsed, parse};
 }
 
-/// Runs `raft-cli` with a command line that starts with the program name. `page` is what `raft-cli
-/// ui` serves.
-pub fn main(command_line: Vec<OsString>, page: Page) -> ExitCode {
+/// The files that the program carries. It passes them in, so that they do not rebuild this library.
+#[derive(Debug, Default)]
+pub struct Embedded {
+    /// What `raft-cli ui` serves.
+    pub page: Page,
+    /// What `raft-cli manual` prints.
+    pub manual: Vec<raft_kv_admin::manual::Page>,
+}
+
+/// Runs `raft-cli` with a command line that starts with the program name.
+pub fn main(command_line: Vec<OsString>, embedded: Embedded) -> ExitCode {
     if command_line.first().is_some_and(|name| name == child::GUARD_NAME) {
         return child::guard(&command_line);
     }
@@ -131,7 +139,7 @@ pub fn main(command_line: Vec<OsString>, page: Page) -> ExitCode {
             return output.error("io", &message, 1);
         }
     };
-    let result = runtime.block_on(run(cli, page, &output));
+    let result = runtime.block_on(run(cli, embedded, &output));
     // Do not wait for a hung DNS lookup, which could outlast the timeout.
     runtime.shutdown_background();
     match result {
@@ -153,7 +161,7 @@ pub fn main(command_line: Vec<OsString>, page: Page) -> ExitCode {
     }
 }
 
-async fn run(mut cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
+async fn run(mut cli: Cli, embedded: Embedded, output: &Output) -> Result<(), CliError> {
     // These contact no node, and the files that the environment names may not exist yet.
     let is_offline = matches!(
         cli.command,
@@ -165,7 +173,7 @@ async fn run(mut cli: Cli, page: Page, output: &Output) -> Result<(), CliError> 
             | Command::Backup(backup::BackupArgs { erase: true, .. })
     );
     if is_offline {
-        return dispatch(cli, ConnectOptions::default(), page, output).await;
+        return dispatch(cli, ConnectOptions::default(), embedded, output).await;
     }
     cli.cluster = cli.connect.complete(cli.cluster)?;
     let (login, is_node) = (cli.connect.login()?, cli.connect.is_node());
@@ -176,7 +184,7 @@ async fn run(mut cli: Cli, page: Page, output: &Output) -> Result<(), CliError> 
         let paths = cli.connect.paths();
         options.tls = Some(Connector::following(move || paths.read_for_client())?);
     }
-    match dispatch(cli, ConnectOptions { login, ..options }, page, output).await {
+    match dispatch(cli, ConnectOptions { login, ..options }, embedded, output).await {
         Err(CliError::Request(error)) if is_node && lease::is_denied(&error) => {
             let advice = format!("give the --certs-dir of a user or, {}", settings::USE_NODE);
             Err(CliError::reworded(&error, format!("permission denied; {advice}")))
@@ -188,7 +196,7 @@ async fn run(mut cli: Cli, page: Page, output: &Output) -> Result<(), CliError> 
 async fn dispatch(
     cli: Cli,
     options: ConnectOptions,
-    page: Page,
+    embedded: Embedded,
     output: &Output,
 ) -> Result<(), CliError> {
     let cluster = cli.cluster.clone().unwrap_or_default();
@@ -271,7 +279,7 @@ async fn dispatch(
         Command::Bundle { file } => bundle::run(&file, survey().await?, cli.timeout, output).await,
         Command::Ui(args) => {
             survey().await?.require_response()?;
-            ui::run(args, page, &client, output).await
+            ui::run(args, embedded.page, &client, output).await
         }
         Command::Init { empty } => {
             init::run(&cluster.addresses, &options, cli.timeout, empty, output).await
@@ -297,7 +305,7 @@ async fn dispatch(
         Command::Bench(load) => {
             bench::run(load, &cluster.addresses, &options, cli.timeout, output).await
         }
-        Command::Manual { topic } => manual::run(topic.as_deref(), output),
+        Command::Manual { topic } => manual::run(&embedded.manual, topic.as_deref(), output),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "raft-cli", &mut script);

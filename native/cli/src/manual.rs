@@ -2,7 +2,7 @@
 
 use super::error::CliError;
 use super::output::Output;
-use raft_kv_manual::{find, pages, search};
+use raft_kv_admin::manual::{Page, find, search};
 use serde_json::{Value, json};
 
 pub(super) const EXAMPLES: &str = "\
@@ -13,7 +13,8 @@ Examples:
 
 const SUGGESTIONS_MAX: usize = 8;
 
-pub(super) fn run(topic: Option<&str>, output: &Output) -> Result<(), CliError> {
+pub(super) fn run(manual: &[Page], topic: Option<&str>, output: &Output) -> Result<(), CliError> {
+    let pages = || manual.iter().copied();
     let Some(topic) = topic else {
         let lines = pages().map(|page| format!("{:<24}{}", page.path, page.title()));
         let list = pages().map(|page| json!({ "topic": page.path, "title": page.title() }));

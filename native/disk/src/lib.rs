@@ -11,17 +11,16 @@
 //! | [`log`] | The writer thread, with checkpoints and purges; spare and retired segments |
 //! | [`files`] | Names and durable operations; the value files and the journal |
 //! | [`transfer`] | Snapshots for followers, backups, export and import |
-//! | [`system`] | The limits on memory, and the space on the disks |
+//! | [`space`] | The space on the disks |
 //! | [`measurements`] | The durations of fsyncs, and the events and samples that a node keeps |
 //!
 //! [`identity`] says whose directory it is, [`markers`] has the small files that a start leaves,
 //! [`quarantine`] sets corrupt files aside, and [`old_copies`] finds all that was set aside. The
-//! remaining modules are what its threads share with those of the server: errors, a way to stop the
-//! node, and file descriptors.
+//! remaining modules are what its threads share with those of the server: errors, and a way to stop
+//! the node.
 
 pub mod background;
 pub mod clones;
-pub mod descriptors;
 pub mod error;
 pub mod fatal;
 pub mod files;
@@ -33,8 +32,7 @@ pub mod old_copies;
 mod place;
 pub mod quarantine;
 pub mod reports;
+pub mod space;
 pub mod standalone;
 pub mod startup;
-pub mod system;
-pub mod throttle;
 pub mod transfer;

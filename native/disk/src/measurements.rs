@@ -1,9 +1,8 @@
 //! The measurements that the storage takes or keeps, and that a node's metrics read.
 
-pub mod histogram;
 pub mod node_history;
 
-use histogram::Histogram;
+use raft_kv_system::histogram::Histogram;
 
 /// The durations of fsyncs, by the kind of file.
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@
 use crate::files::layout::member;
 use crate::files::name::Name;
 use crate::quarantine;
+use crate::space::BLOCK_BYTES;
 use crate::startup::wal_dir;
-use crate::system::limits::BLOCK_BYTES;
 use raft_kv_protocol::text::size;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

@@ -58,11 +58,11 @@ pub use options::{
     Traffic,
 };
 pub use raft_kv_disk::error::{NodeError, NodeErrorKind};
-pub use raft_kv_disk::system::gauge::{MemoryGauge, MemoryReading};
-pub use raft_kv_disk::system::process::ProcessMemory;
 pub use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
 pub use raft_kv_net::page::{Page, PageFiles};
 pub use raft_kv_protocol::config::{Retention, Timing};
+pub use raft_kv_system::gauge::{MemoryGauge, MemoryReading};
+pub use raft_kv_system::process::ProcessMemory;
 pub use transport::source::{SourceSurvey, survey_source};
 
 /// Reads and prepares data directories from outside a node. These functions block.

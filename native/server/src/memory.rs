@@ -8,9 +8,9 @@
 
 pub(crate) mod steps;
 
-use raft_kv_disk::system::gauge::{MemoryGauge, MemoryReading};
 use raft_kv_net::password::HASH_BYTES;
 use raft_kv_store::fair::Room;
+use raft_kv_system::gauge::{MemoryGauge, MemoryReading};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use steps::Step;

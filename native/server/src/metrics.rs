@@ -8,9 +8,9 @@ pub(crate) mod requests;
 
 use peers::Peers;
 use raft_kv_disk::measurements::Fsyncs;
-use raft_kv_disk::measurements::histogram::Histogram;
 use raft_kv_disk::measurements::node_history::SharedNodeHistory;
 use raft_kv_protocol::telemetry::bundle::NodeSettings;
+use raft_kv_system::histogram::Histogram;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::watch;

@@ -2,12 +2,13 @@
 
 mod resolver;
 
-use raft_kv_cli::Page;
+use raft_kv_cli::{Embedded, Page};
 use std::process::ExitCode;
 
 include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
 fn main() -> ExitCode {
     resolver::configure();
-    raft_kv_cli::main(std::env::args_os().collect(), Page(|| PAGE))
+    let embedded = Embedded { page: Page(|| PAGE), manual: raft_kv_manual::pages().collect() };
+    raft_kv_cli::main(std::env::args_os().collect(), embedded)
 }

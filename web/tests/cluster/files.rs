@@ -1,6 +1,6 @@
 //! Bundles and traces are untrusted: each is either rejected with a message, or shown.
 
-use crate::support::{
+use crate::cluster::support::{
     NOW, failover_events, health_of, node_history, past_of, run, sample, statuses, trace_of,
 };
 use raft_kv_admin::health::Health;

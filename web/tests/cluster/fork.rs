@@ -1,6 +1,6 @@
 //! A fork starts in the cluster's state.
 
-use crate::support::{record, run, statuses};
+use crate::cluster::support::{record, run, statuses};
 use raft_kv_consensus::RoleName;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::request::Status;

@@ -1,6 +1,6 @@
 //! The banner reports every outage, and no false alarm.
 
-use crate::support::{health_of, record, run, statuses};
+use crate::cluster::support::{health_of, record, run, statuses};
 use raft_kv_admin::health::{Failure, Health, Level, Observer};
 use raft_kv_protocol::error::Limit;
 use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};

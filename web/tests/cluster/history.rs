@@ -1,6 +1,6 @@
 //! Merging the nodes' histories: order, elections, roles and load.
 
-use crate::support::{
+use crate::cluster::support::{
     NOW, failover_events, follows, health_of, node_history, past_of, record, run, sample,
 };
 use raft_kv_admin::health::Health;

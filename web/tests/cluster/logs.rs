@@ -1,6 +1,6 @@
 //! The live logs: when the nodes are asked, and what is shown of a node that does not respond.
 
-use crate::support::{run, statuses};
+use crate::cluster::support::{run, statuses};
 use raft_kv_admin::health::Observer;
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::id::{NodeId, Ticket};

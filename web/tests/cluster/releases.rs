@@ -1,6 +1,6 @@
 //! The page opens the bundle of each release. `tests/fixtures/cases/make.py` makes the files.
 
-use crate::support::health_of;
+use crate::cluster::support::health_of;
 use raft_web::cluster::recording::Recording;
 use std::path::Path;
 use std::process::Command;

@@ -1,6 +1,6 @@
 //! Forking, evicting and comparing branches, and restoring them from links.
 
-use crate::support::{Rng, position};
+use crate::simulation::support::{Rng, position};
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;

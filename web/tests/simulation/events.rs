@@ -1,6 +1,6 @@
 //! The events list, and the recipe options that affect it.
 
-use crate::support::played;
+use crate::simulation::support::played;
 use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;
 use raft_web::simulation::branches::Branches;

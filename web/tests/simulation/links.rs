@@ -1,6 +1,6 @@
 //! Links and traces. A link is outside input: it is either rejected or playable.
 
-use crate::support::{Rng, played, position};
+use crate::simulation::support::{Rng, played, position};
 use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_protocol::time::Instant;
 use raft_kv_sim::scenario::Scenario;

@@ -1,6 +1,6 @@
 //! Seeking and pausing: every path to a position leads to the same state.
 
-use crate::support::{Rng, position};
+use crate::simulation::support::{Rng, position};
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::time::Instant;
 use raft_kv_sim::Command;

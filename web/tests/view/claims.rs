@@ -4,8 +4,8 @@
 //! scene that it was derived from. A prediction is compared with the run's future, in which the
 //! user does nothing more. A sentence without a check fails the test.
 
-use crate::fixture::*;
-use crate::random::{RandomUser, location};
+use crate::view::fixture::*;
+use crate::view::random::{RandomUser, location};
 use raft_kv_consensus::{Event, Raft, RoleName, VoteRejection};
 use raft_kv_protocol::id::{Index, NodeId, Term};
 use raft_kv_replica::Replica;

@@ -1,6 +1,6 @@
 //! The events that a scene lists.
 
-use crate::fixture::*;
+use crate::view::fixture::*;
 use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_protocol::time::Instant;
 use raft_web::simulation::describe::VOTER_IS_LEADER;

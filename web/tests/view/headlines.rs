@@ -1,6 +1,6 @@
 //! The headline is true, and its predictions come true.
 
-use crate::fixture::*;
+use crate::view::fixture::*;
 use raft_kv_protocol::id::{Index, NodeId};
 use raft_kv_protocol::time::Instant;
 use raft_web::simulation::event::PauseWhen;

@@ -1,6 +1,6 @@
 //! Clicks and keys.
 
-use crate::fixture::*;
+use crate::view::fixture::*;
 use raft_web::simulation::recipe::parse_commands;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;

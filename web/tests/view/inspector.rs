@@ -1,6 +1,6 @@
 //! The inspector's facts about nodes, groups, links and entries.
 
-use crate::fixture::*;
+use crate::view::fixture::*;
 use raft_kv_protocol::id::Index;
 use raft_kv_protocol::time::Instant;
 use raft_kv_testbed::sweep;

@@ -1,6 +1,6 @@
 //! Each menu item has the effect that it describes.
 
-use crate::fixture::*;
+use crate::view::fixture::*;
 use raft_kv_protocol::id::NodeId;
 use raft_web::simulation::recipe::format_commands;
 use raft_web::simulation::role::Role;

@@ -1,6 +1,6 @@
 //! The descriptions and positions of messages.
 
-use crate::fixture::*;
+use crate::view::fixture::*;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_sim::Endpoint;
 use raft_web::simulation::run::Run;

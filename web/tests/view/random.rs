@@ -1,7 +1,7 @@
 //! Properties that hold whatever the user clicks. Unlike the simulator's fault plans, these actions
 //! follow no rules.
 
-use crate::fixture::*;
+use crate::view::fixture::*;
 use raft_kv_protocol::time::Instant;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::recipe::{Cluster, Recipe};

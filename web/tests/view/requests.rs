@@ -1,6 +1,6 @@
 //! A pending request explains why it is waiting.
 
-use crate::fixture::*;
+use crate::view::fixture::*;
 use raft_kv_sim::Packet;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::run::Run;

@@ -1,7 +1,7 @@
 //! The rules of Figure 2 that are marked as applied.
 
-use crate::fixture::*;
-use crate::random::RandomUser;
+use crate::view::fixture::*;
+use crate::view::random::RandomUser;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::rule::Rule::{self, *};

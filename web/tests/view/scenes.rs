@@ -1,6 +1,6 @@
 //! The scene's nodes, logs, membership and partitions.
 
-use crate::fixture::*;
+use crate::view::fixture::*;
 use raft_kv_protocol::id::{Index, NodeId, Term};
 use raft_web::simulation::recipe::Recipe;
 use raft_web::simulation::role::Role;

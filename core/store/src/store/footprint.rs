@@ -1,6 +1,6 @@
 //! How many bytes a store takes: in memory, on disk, and against each of its limits.
 //!
-//! `tests/capacity.rs` compares these counts with the real heap. Those that the
+//! `tests/core/capacity.rs` compares these counts with the real heap. Those that the
 //! [limits](super::capacity) use decide the results of commands, so changing one needs a new
 //! cluster version.
 

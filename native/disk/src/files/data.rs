@@ -10,7 +10,6 @@
 //! A bounded number of files stay open between reads. They are closed after a second, so that a
 //! node soon notices a file that someone has removed or replaced.
 
-use crate::descriptors;
 use crate::files::SYNC_BYTES;
 use crate::files::datadir::DataDir;
 use crate::files::durable::{create_private, is_full, sync_directory};
@@ -23,6 +22,7 @@ use raft_kv_store::blocks::{Corrupt, NoSpace, ReadAt, ReadFault, Sink};
 use raft_kv_store::files::{Directory, FileId, FileKind, SharedFile};
 use raft_kv_store::journal::StoreFiles;
 use raft_kv_store::values::CorruptFile;
+use raft_kv_system::descriptors;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

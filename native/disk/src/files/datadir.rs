@@ -21,7 +21,6 @@
 //! The locks are on the directories themselves, so that a rejected start leaves no lock file. Other
 //! hosts do not see those, so an existing file is locked too.
 
-use crate::descriptors;
 use crate::error::NodeError;
 use crate::files::durable::{
     DIRECTORY_MODE, FILE_MODE, create_directory, create_private, io_error, is_full, is_present,
@@ -33,6 +32,7 @@ use crate::files::name::{IDENTITY, Name, RESERVE, WAL_LINK, own_files};
 use crate::identity::Identity;
 use raft_kv_protocol::id::EntryId;
 use raft_kv_protocol::time::UnixTime;
+use raft_kv_system::descriptors;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};

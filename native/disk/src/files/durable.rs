@@ -1,8 +1,8 @@
 //! The file operations that all parts of the data directory share, and their errors.
 
-use crate::descriptors;
 use crate::error::NodeError;
 use raft_kv_protocol::time::UnixTime;
+use raft_kv_system::descriptors;
 use rustix::fs::OFlags;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Seek, SeekFrom, Write};

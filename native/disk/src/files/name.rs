@@ -1,8 +1,8 @@
 //! The exact names of the files that a node creates. It never touches a file with another name.
 
-use crate::descriptors;
 use raft_kv_protocol::id::EntryId;
 use raft_kv_store::files::{FileId, FileKind};
+use raft_kv_system::descriptors;
 use std::fs::{self, FileType};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -12,7 +12,7 @@
 
 use crate::error::NodeError;
 use crate::fatal::Fatal;
-use crate::throttle::Throttle;
+use raft_kv_system::throttle::Throttle;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};

@@ -9,9 +9,9 @@
 use crate::files::datadir::DataDir;
 use crate::files::durable::is_full;
 use crate::identity::Identity;
-use crate::throttle::Throttle;
 use raft_kv_protocol::id::{Index, Revision};
 use raft_kv_store::journal::undo::{Removal, UndoSettings};
+use raft_kv_system::throttle::Throttle;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::time::Duration;

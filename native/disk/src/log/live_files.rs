@@ -8,12 +8,12 @@
 //! Corruption of the other files can happen at any moment after a write, so no such check could
 //! exclude it. One of them that has been truncated in place is noticed within a second.
 
-use crate::descriptors;
 use crate::files::datadir::DataDir;
 use crate::files::name::{Name, own_files};
 use raft_kv_net::clock::wall_time;
 use raft_kv_protocol::id::EntryId;
 use raft_kv_protocol::time::UnixTime;
+use raft_kv_system::descriptors;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};

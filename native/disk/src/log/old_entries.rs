@@ -4,12 +4,12 @@
 //! on it, so it is evicted as soon as the disk is short, and corruption to it only costs a
 //! snapshot.
 
-use crate::descriptors;
 use crate::files::datadir::DataDir;
 use crate::files::reads::{Reads, is_missing};
 use raft_kv_consensus::Entry;
 use raft_kv_log::wal::{DiskWrite, LogIndex, LogRange, LogRetention, Op, Run, SEGMENT_BYTES};
 use raft_kv_protocol::id::Index;
+use raft_kv_system::descriptors;
 use std::fs::File;
 use std::io;
 use std::ops::Range;

@@ -9,7 +9,7 @@ use crate::files::datadir::DataDir;
 use crate::files::durable::{create_private, fill_with_zeros, is_full};
 use crate::files::name::{Name, own_files};
 use crate::files::reserve::Reserve;
-use crate::system::limits::measure_volume;
+use crate::space::measure_volume;
 use raft_kv_log::wal::SEGMENT_BYTES;
 use raft_kv_protocol::id::EntryId;
 use rustix::fs::{FallocateFlags, fallocate};

@@ -3,7 +3,7 @@
 use crate::clones::CloneHandle;
 use crate::files::durable::create_private;
 use crate::log::writer::WriterHandle;
-use crate::system::limits::measure_volume;
+use crate::space::measure_volume;
 use raft_kv_backup::{Backup, Chunk, Format, Source};
 use raft_kv_consensus::Entry;
 use raft_kv_log::wal::{ReplayError, Snapshot};

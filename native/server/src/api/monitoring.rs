@@ -20,9 +20,7 @@ use prometheus_client::encoding::{
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use raft_kv_consensus::{NotReady, RoleName};
-use raft_kv_disk::measurements::histogram::Histogram;
 use raft_kv_disk::old_copies;
-use raft_kv_disk::system::process;
 use raft_kv_net::clock::{cpu_time, wall_time};
 use raft_kv_net::tls::{Expiry, NodeTls, Validity};
 use raft_kv_net::websocket::Dialect;
@@ -35,6 +33,8 @@ use raft_kv_protocol::telemetry::node_history::{Alarm, Cursor};
 use raft_kv_protocol::time::UnixTime;
 use raft_kv_protocol::wire::Frame;
 use raft_kv_store::fair::Purpose;
+use raft_kv_system::histogram::Histogram;
+use raft_kv_system::process;
 use rustix::process::{Resource, getrlimit};
 use std::fmt;
 use std::sync::Arc;

@@ -3,8 +3,6 @@
 use crate::metrics::Metrics;
 use crate::metrics::requests::{Outcome, RequestKind};
 use raft_kv_consensus::{Event, Raft, RoleName};
-use raft_kv_disk::measurements::histogram::Counts;
-use raft_kv_disk::throttle::Throttle;
 use raft_kv_net::clock::wall_time;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Incarnation, Index, NodeId, Term};
@@ -12,6 +10,8 @@ use raft_kv_protocol::request::{Response, Status};
 use raft_kv_protocol::telemetry::mass_delete::{MassDelete, MassDeletes};
 use raft_kv_protocol::telemetry::node_history::{Alarm, NodeEvent, Sample};
 use raft_kv_protocol::time::{Instant, UnixTime};
+use raft_kv_system::histogram::Counts;
+use raft_kv_system::throttle::Throttle;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,9 +2,9 @@
 
 use crate::settings::Settings;
 use raft_kv_disk::old_copies;
-use raft_kv_disk::throttle::Throttle;
 use raft_kv_protocol::error::Limit;
 use raft_kv_protocol::request::{FullDisk, StoreStatus};
+use raft_kv_system::throttle::Throttle;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 

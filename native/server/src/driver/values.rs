@@ -1,10 +1,10 @@
 //! Shrinks the cache while memory is short, and logs corrupt files.
 
-use raft_kv_disk::throttle::Throttle;
 use raft_kv_protocol::request::ValueStatus;
 use raft_kv_protocol::time::Instant;
 use raft_kv_replica::storage::StorageInput;
 use raft_kv_store::values::CorruptFile;
+use raft_kv_system::throttle::Throttle;
 use std::time::Duration;
 use tracing::{info, warn};
 

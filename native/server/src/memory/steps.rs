@@ -1,6 +1,6 @@
 //! The steps in which a node sheds load, like the actions of Envoy's overload manager.
 
-use raft_kv_disk::system::gauge::MemoryReading;
+use raft_kv_system::gauge::MemoryReading;
 use std::time::{Duration, Instant};
 
 /// A step ends once it has not been needed for this long.

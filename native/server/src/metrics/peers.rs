@@ -1,6 +1,5 @@
 //! Whether the other members respond, and how quickly.
 
-use raft_kv_disk::measurements::histogram::Histogram;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::request::Status;
@@ -8,6 +7,7 @@ use raft_kv_protocol::telemetry::bundle::PeerStatus;
 use raft_kv_protocol::telemetry::node_history::NodeEvent;
 use raft_kv_protocol::time::micros;
 use raft_kv_replica::link::Failure;
+use raft_kv_system::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

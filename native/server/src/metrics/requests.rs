@@ -4,10 +4,10 @@
 //! no lookup by label, and a client cannot create labels.
 
 use hyper::{HeaderMap, StatusCode};
-use raft_kv_disk::measurements::histogram::Histogram;
 use raft_kv_protocol::api::Read;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::request::Request;
+use raft_kv_system::histogram::Histogram;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

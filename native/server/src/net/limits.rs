@@ -14,9 +14,9 @@
 //! the largest ones are closed.
 
 use hashbrown::HashMap;
-use raft_kv_disk::descriptors;
-use raft_kv_disk::throttle::Throttle;
 use raft_kv_protocol::request::Resources;
+use raft_kv_system::descriptors;
+use raft_kv_system::throttle::Throttle;
 use std::cmp::Reverse;
 use std::hash::Hash;
 use std::net::IpAddr;

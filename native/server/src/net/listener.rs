@@ -3,8 +3,8 @@
 use crate::net::limits::{ConnectionLimits, ConnectionPermit};
 use crate::net::unix::{self, UnixSocket};
 use crate::options::Port;
-use raft_kv_disk::descriptors;
 use raft_kv_disk::error::NodeError;
+use raft_kv_system::descriptors;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};

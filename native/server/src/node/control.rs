@@ -2,8 +2,8 @@
 
 use crate::driver::Console;
 use raft_kv_disk::fatal::Fatal;
-use raft_kv_disk::system::gauge::MemoryGauge;
 use raft_kv_net::page::Page;
+use raft_kv_system::gauge::MemoryGauge;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, SetOnce};

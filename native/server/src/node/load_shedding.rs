@@ -3,8 +3,8 @@
 
 use crate::api::Api;
 use crate::memory::steps::{Step, Steps};
-use raft_kv_disk::system::gauge::{MemoryGauge, MemoryReading};
-use raft_kv_disk::throttle::Throttle;
+use raft_kv_system::gauge::{MemoryGauge, MemoryReading};
+use raft_kv_system::throttle::Throttle;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -35,7 +35,7 @@ pub fn section(topic: &str) -> Option<Vec<VNode>> {
 }
 
 fn markdown(topic: &str) -> Option<&'static str> {
-    raft_kv_manual::find(RUNBOOK.iter().copied(), topic)
+    raft_kv_admin::manual::find(RUNBOOK.iter().copied(), topic)
 }
 
 /// The paragraphs, lists, tables and blocks of code.

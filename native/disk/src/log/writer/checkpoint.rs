@@ -14,6 +14,7 @@
 //! the only thread that has those files deleted, the files of both stay.
 
 use super::{Failure, Writer};
+use crate::background;
 use crate::clones::Progress;
 use crate::files::SYNC_BYTES;
 use crate::files::data::{DataFiles, uncache};
@@ -21,14 +22,14 @@ use crate::files::datadir::DataDir;
 use crate::files::name::{Name, file_name};
 use crate::files::reserve::{Backed, Reserve};
 use crate::measurements::Fsyncs;
-use crate::system::limits::measure_volume;
-use crate::{background, descriptors};
+use crate::space::measure_volume;
 use raft_kv_consensus::SnapshotMeta;
 use raft_kv_log::wal::Snapshot;
 use raft_kv_log::wal::snapshot::Encoder;
 use raft_kv_protocol::id::EntryId;
 use raft_kv_replica::storage::{CloneHolder, StorageInput};
 use raft_kv_store::journal::StoreFiles;
+use raft_kv_system::descriptors;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::panic::resume_unwind;

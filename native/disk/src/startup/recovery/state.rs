@@ -2,7 +2,6 @@
 
 use super::format::unsupported_snapshot;
 use super::listing::Listing;
-use crate::descriptors;
 use crate::files::data::{Explain, Stopped};
 use crate::files::datadir::DataDir;
 use crate::files::durable::fill_with_zeros;
@@ -18,6 +17,7 @@ use raft_kv_log::wal::{
 use raft_kv_protocol::config::ValueLimits;
 use raft_kv_protocol::id::Incarnation;
 use raft_kv_store::values::CorruptFile;
+use raft_kv_system::descriptors;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt;

@@ -2,13 +2,11 @@
 
 use super::Opened;
 use super::state::{RecoveryError, StoredSnapshot, read_error, replay_error};
-use crate::descriptors;
 use crate::files::DISK_FULL_RETRY;
 use crate::files::data::{DataFiles, Running};
 use crate::files::datadir::DataDir;
 use crate::files::durable::is_full;
 use crate::files::name::{Name, own_files};
-use crate::throttle::Throttle;
 use raft_kv_consensus::{LogSize, SnapshotMeta};
 use raft_kv_log::wal::{Rebuild, Snapshot};
 use raft_kv_protocol::config::ValueLimits;
@@ -16,6 +14,8 @@ use raft_kv_protocol::id::EntryId;
 use raft_kv_store::Store;
 use raft_kv_store::files::{FileId, FileKind};
 use raft_kv_store::journal::undo::UndoSettings;
+use raft_kv_system::descriptors;
+use raft_kv_system::throttle::Throttle;
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::{self, Read as _};

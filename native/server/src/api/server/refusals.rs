@@ -1,7 +1,7 @@
 //! Warnings about refused connections and requests. A client often shows its user no reason.
 
-use raft_kv_disk::throttle::Throttle;
 use raft_kv_protocol::error::Error;
+use raft_kv_system::throttle::Throttle;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
