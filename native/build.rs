@@ -1,8 +1,7 @@
-//! Embeds the web page in the binaries. The server library does not embed it, so that a new page
-//! rebuilds only this package.
+//! Embeds the web page in the binaries. No library embeds it, so a new page rebuilds only them.
 //!
-//! A page that has been built is used as it is. Otherwise a release build, such as that of
-//! `cargo install --git`, builds one, and any other build gets a placeholder.
+//! A release build, such as that of `cargo install --git`, builds the page from its sources. Any
+//! other build takes web/dist as it is, or else a placeholder.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -22,8 +21,9 @@ repository, and build the program again.</p>
 /// `RAFT_KV_`, because a node refuses such a variable unless it names a flag.
 const WITHOUT_PAGE: &str = "BUILD_RAFT_KV_WITHOUT_PAGE";
 
-/// The directories of the workspace from which the page is built.
-const SOURCES: [&str; 6] = ["consensus", "core", "docs", "examples/traces", "sim", "web"];
+/// What the page is built from. A test in tests/tidy compares this with its dependencies.
+const SOURCES: &str = "Cargo.toml Cargo.lock .cargo check consensus core docs examples/traces \
+                       native/text sim web xtask";
 
 fn main() -> ExitCode {
     let Err(error) = embed() else { return ExitCode::SUCCESS };
@@ -33,32 +33,7 @@ fn main() -> ExitCode {
 
 fn embed() -> io::Result<()> {
     let (package, out) = (path_in("CARGO_MANIFEST_DIR")?, path_in("OUT_DIR")?);
-    let workspace = Some(package.join("..")).filter(|root| root.join("xtask").exists());
-    // The package for a registry has a copy of the page.
-    let built = workspace.as_ref().map_or(package.join("page"), |root| root.join("web/dist"));
-    let dir = if built.join("index.html").exists() {
-        println!("cargo::rerun-if-changed={}", built.display());
-        built
-    } else {
-        let (root, dir) = (workspace.ok_or_else(no_sources)?, out.join("page"));
-        println!("cargo::rerun-if-env-changed={WITHOUT_PAGE}");
-        if env::var("PROFILE").is_ok_and(|it| it == "release")
-            && env::var_os(WITHOUT_PAGE).is_none()
-        {
-            for source in SOURCES {
-                println!("cargo::rerun-if-changed={}", root.join(source).display());
-            }
-            build_page(&root, &out.join("target"), &dir)?;
-        } else {
-            // Cargo would rerun the script on every build for a path that does not exist.
-            println!("cargo::rerun-if-changed={}", root.join("web").display());
-            let _ = fs::remove_dir_all(&dir);
-            fs::create_dir(&dir)?;
-            fs::write(dir.join("index.html"), PLACEHOLDER)?;
-        }
-        dir
-    };
-
+    let dir = find_or_build_page(&package, &out)?;
     let files = fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path()));
     let mut files = files.collect::<io::Result<Vec<_>>>()?;
     // raft-kv.html is a copy of all the other files, for use without a server.
@@ -72,6 +47,37 @@ fn embed() -> io::Result<()> {
     fs::write(out.join("page.rs"), format!("static PAGE: &[(&str, &[u8])] = &[\n{table}];\n"))
 }
 
+/// Returns the directory with the files to embed.
+fn find_or_build_page(package: &Path, out: &Path) -> io::Result<PathBuf> {
+    let root = package.join("..");
+    if !root.join("xtask").exists() {
+        // The package for a registry has a copy of the page instead of its sources.
+        let copy = package.join("page");
+        return if copy.join("index.html").exists() { Ok(copy) } else { Err(no_sources()) };
+    }
+    let dir = out.join("page");
+    if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+        println!("cargo::rerun-if-env-changed={WITHOUT_PAGE}");
+        if env::var_os(WITHOUT_PAGE).is_none() {
+            for source in SOURCES.split(' ') {
+                println!("cargo::rerun-if-changed={}", root.join(source).display());
+            }
+            build_page(&root, &out.join("target"), &dir)?;
+            return Ok(dir);
+        }
+    } else if root.join("web/dist/index.html").exists() {
+        println!("cargo::rerun-if-changed={}", root.join("web/dist").display());
+        return Ok(root.join("web/dist"));
+    } else {
+        // Cargo would rerun the script on every build for a path that does not exist.
+        println!("cargo::rerun-if-changed={}", root.join("web").display());
+    }
+    let _ = fs::remove_dir_all(&dir);
+    fs::create_dir(&dir)?;
+    fs::write(dir.join("index.html"), PLACEHOLDER)?;
+    Ok(dir)
+}
+
 /// Builds the page of the workspace at `root` into `dir`, with its tools in `target`.
 fn build_page(root: &Path, target: &Path, dir: &Path) -> io::Result<()> {
     let mut cargo = Command::new(path_in("CARGO")?);
@@ -79,6 +85,8 @@ fn build_page(root: &Path, target: &Path, dir: &Path) -> io::Result<()> {
     // The settings of the outer build, and `build.target` in cargo's files, are for another target.
     cargo.env("CARGO_BUILD_TARGET", path_in("HOST")?);
     cargo.env_remove("CARGO_ENCODED_RUSTFLAGS").env_remove("RUSTC_WORKSPACE_WRAPPER");
+    // The outer build holds the lock of its own directory, wherever that is.
+    cargo.env("CARGO_BUILD_BUILD_DIR", target).env("CARGO_INCREMENTAL", "0");
     let output = cargo.current_dir(root).env("CARGO_TARGET_DIR", target).output()?;
     if output.status.success() {
         return Ok(());

@@ -45,7 +45,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade check builds release 0.4.
+          # The upgrade check builds release 0.5.
           fetch-depth: 0
       # The checkout belongs to the runner's user, and git would refuse it for root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -1,7 +1,6 @@
 //! Short traces for what the example's runs do not show: rare mistakes, and permitted variations.
 
-mod script;
-
+use crate::script;
 use raft_kv_check::{Rule, Run};
 
 /// Expects the first violation to be `rule`, at the line that ends in `!`.

@@ -1,7 +1,6 @@
 //! Each cause of a stall, beside the nearest run that is nobody's fault.
 
-mod script;
-
+use crate::script;
 use raft_kv_check::{Cause, Verdict};
 
 const FAIL: &str = "--- FAIL: TestAgreement (10.00s)\n";

@@ -1,7 +1,6 @@
 //! The output of test frameworks, and the command line.
 
-mod script;
-
+use crate::script;
 use raft_kv_check::{Suite, Verdict};
 use serde_json::Value;
 use std::io::Write as _;

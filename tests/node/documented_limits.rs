@@ -149,7 +149,7 @@ fn default_time(command: &str, flag: &str, unit: &str) -> Value {
     let help = describe(command, flag).unwrap_or_else(|| panic!("{command} lacks {flag}"));
     let default = help.split_once("[default: ").and_then(|(_, rest)| rest.split_once(']'));
     let (default, _) = default.unwrap_or_else(|| panic!("{flag} has no default in: {help}"));
-    Value::Time(humantime::parse_duration(&format!("{default}{unit}")).unwrap())
+    Value::Time(raft_kv_admin::typed::duration(&format!("{default}{unit}")).unwrap())
 }
 
 /// What the help of a command says about one of its flags, on one line.

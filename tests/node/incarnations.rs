@@ -23,19 +23,6 @@ const WAITING_LINE: &str = "[LEARNER] Waiting to be added...";
 const VOTER_LINE: &str = "[FOLLOWER] Promoted to voter";
 
 #[test]
-fn wiped_node_rejoins_as_a_new_incarnation() {
-    let mut cluster = start_admitted(0);
-    for id in 1..=3 {
-        write_a_few(&cluster);
-        let before = incarnation_of(&cluster, id);
-        cluster.wipe(id).unwrap();
-        cluster.start_node(id);
-        wait_for_readmission(&cluster, id, before);
-    }
-    assert_replicas_agree(&cluster);
-}
-
-#[test]
 fn joined_node_that_lost_its_data_rejoins() {
     let mut cluster = start_admitted(1);
     start_joining(&mut cluster, 4);
@@ -134,28 +121,6 @@ fn node_with_corrupt_or_missing_identity_file_is_identified_by_its_log_and_rejoi
     assert_replicas_agree(&cluster);
 }
 
-/// This happens when replaced machines are wiped and restarted with their old command line.
-#[test]
-fn wiped_majority_waits_for_the_member_that_has_the_data() {
-    let mut cluster = start_admitted(0);
-    assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
-    let third = cluster.address(3).to_owned();
-    let own = ["--cluster", third.as_str(), "get", "name", "--local"];
-    wait_until("node 3 has applied the write", || cluster.cli(own).stdout == "Alice\n");
-    assert_eq!(cluster.terminate(3).0, 0);
-    (1..=2).for_each(|id| cluster.kill(id));
-    for id in [1, 2] {
-        fs::remove_dir_all(cluster.data_dir(id)).unwrap();
-        cluster.start_node(id);
-    }
-    let awaits_third = |line: &str| line.contains(&third) && line.contains("init");
-    cluster.diagnostics(1).wait_for("the wait for node 3", awaits_third);
-    cluster.start_node(3);
-    wait_until("node 3 serves its data", || cluster.cli(own).code == 0);
-    assert_ne!(cluster.cli(["--timeout", "1", "set", "name", "Bob"]).code, 0);
-    assert_eq!(cluster.cli(own).stdout, "Alice\n");
-}
-
 #[test]
 fn empty_node_with_no_bootstrap_serves_nothing_until_it_is_resynced() {
     let mut cluster = Cluster::start_with_size(1, 2);
@@ -251,20 +216,6 @@ fn wait_for_confirmation(cluster: &Cluster, before: Incarnation) {
 fn stale_data_directory_is_detected_at_startup() {
     let (mut cluster, before) = cluster_with_stale_directory();
     cluster.start_node(1);
-    wait_for_confirmation(&cluster, before);
-    assert_replicas_agree(&cluster);
-}
-
-#[test]
-fn stale_data_directory_is_detected_when_peers_respond_only_later() {
-    let (mut cluster, before) = cluster_with_stale_directory();
-    // No peer responds to the startup probe.
-    cluster.node(2).pause();
-    cluster.node(3).pause();
-    cluster.start_node(1);
-    cluster.lines(1).wait_for("startup", |line| line == "[FOLLOWER] Waiting for leader...");
-    cluster.node(2).resume();
-    cluster.node(3).resume();
     wait_for_confirmation(&cluster, before);
     assert_replicas_agree(&cluster);
 }

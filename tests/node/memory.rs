@@ -135,6 +135,9 @@ fn nodes_without_free_memory_still_link() {
         let memory = Some(Arc::new(Percent(100.into())) as _);
         Node::spawn(options, Hooks { console, memory, ..Hooks::default() }).unwrap()
     });
-    while !lines.recv_timeout(WAIT_TIMEOUT).unwrap().contains("Elected") {}
+    let mut lines = std::iter::from_fn(|| lines.recv_timeout(WAIT_TIMEOUT).ok());
+    let is_elected = lines.any(|line| line.contains("Elected"));
+    // A node that has failed says why.
     nodes.into_iter().for_each(|node| block_on(node.shutdown()).unwrap());
+    assert!(is_elected);
 }

@@ -1,11 +1,11 @@
 //! Property tests for the input of the programs. Those of the core are in `tests/core`.
 
 mod arguments;
+#[path = "../core/properties/commands.rs"]
+#[allow(dead_code, reason = "only its random stores are needed")]
+mod commands;
 mod etcd_snapshots;
 mod http;
-#[path = "../core/properties/snapshots.rs"]
-#[allow(dead_code, reason = "only its helpers are needed")]
-mod snapshots;
 mod typed;
 
 use crate::any_bytes::for_any_bytes;

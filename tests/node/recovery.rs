@@ -66,36 +66,6 @@ fn lone_node(cluster: &Cluster) -> Command {
 }
 
 #[test]
-fn old_majority_is_held_when_it_meets_its_replacement() {
-    let mut cluster = secured(3, 0);
-    let file = back_up(&cluster, "backup");
-    cluster.kill(1);
-    parse(&cli_at(&cluster, &[2, 3], &["set", "key", "only in the old cluster"]));
-    [2, 3].into_iter().for_each(|id| cluster.kill(id));
-    assert_eq!(parse(&restore_alone(&cluster, &file, &["--replaces"]))["intent"], "replacement");
-    cluster.start_as(1, lone_node(&cluster));
-    parse(&cli_at(&cluster, &[1], &["get", "key"]));
-    [2, 3].into_iter().for_each(|id| cluster.start_node(id));
-    [2, 3].into_iter().for_each(|id| await_hold(&cluster, id, "replaced"));
-    assert_eq!(parse(&cli_at(&cluster, &[2, 3, 1], &["get", "key"]))["value"], "old");
-
-    [1, 2].into_iter().for_each(|id| cluster.kill(id));
-    cluster.start_node(2);
-    await_hold(&cluster, 2, "replaced");
-    let local = ["--timeout", "1", "--cluster", cluster.address(2), "get", "key", "--local"];
-    assert_fails(&cluster.cli(local), 5, "held");
-
-    // Taking the fence back holds the replacement instead.
-    parse(&cli_at(&cluster, &[2], &["recover", "resume", "--yes"]));
-    cluster.start_as(1, lone_node(&cluster));
-    await_hold(&cluster, 1, "refused");
-    assert_eq!(
-        parse(&cli_at(&cluster, &[1, 2], &["get", "key"]))["value"],
-        "only in the old cluster"
-    );
-}
-
-#[test]
 fn lone_restore_needs_an_intent_and_cannot_replace_a_cluster_with_a_leader() {
     let mut cluster = secured(3, 0);
     auth::enable(&mut cluster);

@@ -351,7 +351,7 @@ fn the_programs_carry_every_page_of_the_manual() {
 fn advice_names_a_topic_of_the_manual() {
     let is_dead = |rest: &str| {
         let topic = rest.split(|c: char| !c.is_ascii_lowercase() && c != '-').next().unwrap();
-        !topic.is_empty() && raft_kv_manual::find(raft_kv_manual::pages(), topic).is_none()
+        !topic.is_empty() && raft_kv_admin::manual::find(raft_kv_manual::pages(), topic).is_none()
     };
     let found = find(&["rs", "yml"], |line| line.split("raft-cli manual ").skip(1).any(is_dead));
     assert_none(&found, "name a page or an anchor that exists");

@@ -21,7 +21,7 @@ const RUN_AXE: &str = "const done = arguments[0]; \
 /// Runs axe-core on the current page. Returns the violations, or an empty string if there are none.
 pub(crate) fn violations(browser: &Browser, target_dir: &Path) -> String {
     if browser.script("return typeof axe") == "undefined" {
-        let file = target_dir.join("tools/axe.min.js");
+        let file = target_dir.join("tools/axe/node_modules/axe-core/axe.min.js");
         let axe = fs::read_to_string(&file).unwrap_or_else(|error| {
             panic!("{}: {error}; `cargo xtask test journeys` downloads axe-core", file.display())
         });

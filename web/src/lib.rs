@@ -14,6 +14,9 @@
 //!
 //! Only `app`, `browser` and each tab's controller call browser APIs. The rest is tested natively.
 
+// The unit tests run on the host, so wasm-pack need not compile the page a second time for them.
+#![cfg(not(all(test, target_arch = "wasm32")))]
+
 pub mod app;
 pub mod browser;
 pub mod cluster;

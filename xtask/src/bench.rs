@@ -72,9 +72,9 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         eprintln!("fsyncs will not be counted: {error}");
     }
     let etcd = tools::etcd()?;
-    let ours = dist::build_binary("raft-kv")?;
+    let ours = dist::build_for_measuring("raft-kv")?;
     if is_matrix || arguments.contains(&"--large") {
-        dist::build_binary("raft-cli")?;
+        dist::build_for_measuring("raft-cli")?;
     }
     run::run(&mut cargo(["build", "--release", "--package=raft-kv-bench"]))?;
     let target = run::target_dir()?;

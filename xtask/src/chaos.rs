@@ -64,7 +64,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     if !arguments.contains(&"--overload") {
         tools::fault_injection()?;
     }
-    let packages = ["--package", "raft-kv", "--package", "raft-kv-tests"];
+    let packages = ["--package", "raft-kv", "--package", "raft-kv-chaos"];
     let programs = ["--bin=raft-kv", "--bin=raft-cli", "--bin=chaos"];
     run::run(cargo(["build", "--release"]).args(packages).args(programs))?;
     run::run(Command::new(run::target_dir()?.join("release/chaos")).args(arguments))

@@ -1,48 +1,49 @@
 //! The two test tiers: `cargo xtask test` for every change, `cargo xtask verify` for long checks.
 
 use crate::run::{self, Result, cargo};
-use crate::steps::{Step, run_steps};
+use crate::steps::{Stage, Step, has_step, run_stages, run_steps};
 use crate::web::Profile;
 use crate::{
-    chaos, compat, deny, explore, host_tests, injected, mutants, soak, store_bugs, tools, web,
+    chaos, compat, deny, explore, host_tests, injected, mutants, one_crate, shared_build, soak,
+    store_bugs, tools, web,
 };
+use std::path::Path;
 use std::process::Command;
 
-pub(crate) const QUICK_HELP: &str = "\
-usage: cargo xtask quick [STEP]...
-
-Runs the checks that find most mistakes soonest. They build only consensus, the
-core and the simulator, in the same way as `cargo xtask test` does.
-
-  unit       the unit tests of consensus and the core
-  scripts    the golden scripts, and the golden files of the formats
-  seeds      20 simulated seeds
-";
-
 pub(crate) const TEST_HELP: &str = "\
-usage: cargo xtask test [STEP]...
+usage: cargo xtask test [STEP | CRATE]...
 
-Runs what CI runs and stops at the first step that fails.
+Without arguments, it runs what CI runs. The steps of a paragraph overlap, and
+after a failure no later paragraph begins.
 
   format     rustfmt
+
+  tools      installs what the later steps need
   linters    Ruff, mypy, gofmt, go vet, ESLint, tsc and ShellCheck, on all files
              but those in tests/lint-exceptions.txt
+  lints      builds the workspace, with clippy as its compiler
+  page       builds the page and its tests
+
   tests      unit tests, golden scripts, simulated seeds, real processes, and
              the recorded costs that are cheap to count
+
   recipes    the commands of docs/recipes.md, with nginx, Python and Node.js
   hunt       `raft-check hunt` on labs in Go
-  lints      clippy
-  journeys   the main end-to-end journeys of the page in headless Chromium
   wasm       the page's own tests, with wasm-pack in headless Chromium
 
-Each step installs what it needs; only the last two need wasm or a browser. The
-wasm target comes from rustup. The linters, wasm-bindgen, wasm-pack and axe-core
-go into target/tools. As root on Debian it also installs Chromium, nginx, npm,
-curl, strace and iproute2; elsewhere it names what is missing. A test that needs
-privileges it does not have prints SKIPPED, or fails if the variable CI is set.
+  journeys   the main end-to-end journeys of the page in headless Chromium
+
+A tool that is not on PATH is installed into target/tools, with micromamba, npm or
+pip. As root on Debian it also installs Chromium, nginx, curl, strace and iproute2;
+elsewhere it names what is missing. A test that needs privileges it does not have
+prints SKIPPED, or fails if the variable CI is set.
+
+Given the name or the directory of a crate, it runs clippy and that crate's tests.
+For the core and the simulator, it adds the golden scripts and files, and 10 seeds.
 
   cargo xtask test
   cargo xtask test format lints
+  cargo xtask test store
 ";
 
 pub(crate) const VERIFY_HELP: &str = "\
@@ -53,7 +54,7 @@ change to the core. The workflow Verify runs it every night, and for a release.
 A check that needs privileges it does not have prints SKIPPED, or fails if the
 variable CI is set. --list prints the names of the steps as a JSON array.
 
-  licences        licences, duplicates and sources of the dependencies
+  dependencies    their licences and sources, and advisories if those are in reach
   docs            rustdoc without warnings
   packages        `cargo package` builds each crate from its own files
   wasm-lints      clippy for wasm
@@ -71,7 +72,7 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   network         2 minutes of loss, delay, little bandwidth and resets
   overload        1 minute of hostile clients against nodes with little memory
   full-store      a full store on nodes with 1 GiB: backup, resync, restart
-  upgrade         rolling upgrades from release 0.4, and to a build with one more cluster version
+  upgrade         rolling upgrades from release 0.5, and to a build with one more cluster version
   browser         the released page: at most 2.3 MB gzipped; all end-to-end tests
   site            the documentation site builds, and has no broken link
   tutorial        its commands, and its programs while leaders are killed
@@ -85,25 +86,30 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   cargo xtask verify chaos browser
 ";
 
-const QUICK: &[Step] = &[
-    Step { name: "unit", run: unit_tests },
-    Step { name: "scripts", run: golden_tests },
-    Step { name: "seeds", run: few_seeds },
-];
-
-const TEST: &[Step] = &[
-    Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) },
-    Step { name: "linters", run: crate::lints::run },
-    Step { name: "tests", run: host_tests },
-    Step { name: "recipes", run: crate::recipes::run },
-    Step { name: "hunt", run: crate::traces::hunt },
-    Step { name: "lints", run: lints },
-    Step { name: "journeys", run: || web::end_to_end(Profile::Quick, &[]) },
-    Step { name: "wasm", run: wasm_pack_test },
+const TEST: &[Stage<'_>] = &[
+    &[&[Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) }]],
+    &[
+        &[
+            Step { name: "tools", run: install_tools },
+            Step { name: "linters", run: crate::lints::run },
+        ],
+        &[Step { name: "lints", run: || run::run(&mut shared_build::everything()) }],
+        &[Step { name: "page", run: build_page }],
+    ],
+    &[&[Step { name: "tests", run: || tools::fault_injection().and_then(|()| host_tests::run()) }]],
+    &[
+        &[
+            Step { name: "recipes", run: crate::recipes::run },
+            Step { name: "hunt", run: crate::traces::hunt },
+        ],
+        &[Step { name: "wasm", run: web::test_in_browser }],
+    ],
+    // Some of them measure time, so they get the machine for themselves.
+    &[&[Step { name: "journeys", run: || web::end_to_end(Profile::Quick, &[]) }]],
 ];
 
 const VERIFY: &[Step] = &[
-    Step { name: "licences", run: deny::without_advisories },
+    Step { name: "dependencies", run: || deny::run(&[]) },
     Step { name: "docs", run: docs },
     Step { name: "packages", run: || crate::package::run(&[]) },
     Step { name: "wasm-lints", run: wasm_lints },
@@ -130,16 +136,18 @@ const VERIFY: &[Step] = &[
     Step { name: "compat", run: || compat::run(&[]) },
 ];
 
-pub(crate) fn quick(arguments: &[&str]) -> Result {
-    run_steps(QUICK, arguments)
-}
-
 pub(crate) fn test(arguments: &[&str]) -> Result {
     if arguments.is_empty() {
-        println!("On two cores, the first run takes about 15 minutes after the demo.");
-        println!("`cargo xtask quick` is for the time between two edits.");
+        println!("On two cores, the first run takes about 20 minutes.");
+        println!("`cargo xtask test CRATE` is for the time between two edits.");
+        return run_stages(TEST, &[]);
     }
-    run_steps(TEST, arguments)
+    let (steps, crates): (Vec<&str>, Vec<&str>) =
+        arguments.iter().partition(|name| has_step(TEST, name));
+    for name in crates {
+        one_crate::check(name)?;
+    }
+    if steps.is_empty() { Ok(()) } else { run_stages(TEST, &steps) }
 }
 
 pub(crate) fn verify(arguments: &[&str]) -> Result {
@@ -150,32 +158,25 @@ pub(crate) fn verify(arguments: &[&str]) -> Result {
     run_steps(VERIFY, arguments)
 }
 
-fn unit_tests() -> Result {
-    let packages = run::CORE_PACKAGES.map(|name| format!("--package={name}"));
-    run::run(cargo(["test", "--lib"]).args(packages).args(["--", "--quiet"]))
+fn install_tools() -> Result {
+    tools::fault_injection()?;
+    tools::browser()?;
+    tools::axe()?;
+    tools::wasm_pack()?;
+    crate::recipes::install_tools().map(drop)
 }
 
-fn golden_tests() -> Result {
-    // The default features would build the node.
-    let mut command = cargo(["test", "--package=raft-kv-tests", "--no-default-features"]);
-    run::run(command.args(["--test=scripts", "--test=formats", "--", "--quiet"]))
+/// Also embeds the page in the binaries, which must not change once the tests run them.
+fn build_page() -> Result {
+    web::compile(Profile::Quick)?;
+    web::compile_tests()?;
+    run::run(shared_build::everything().arg("--quiet"))?;
+    web::bundle(Profile::Quick, Path::new(web::DIST))?;
+    run::run(&mut shared_build::everything())
 }
 
 fn all_acts() -> Result {
     run::run(&mut cargo(["run", "--release", "--package=raft-kv-sim", "--", "--acts", "4"]))
-}
-
-fn few_seeds() -> Result {
-    run::run(&mut cargo(["run", "--package=raft-kv-sim", "--", "--seeds", "20"]))
-}
-
-fn host_tests() -> Result {
-    run::both(tools::fault_injection, || run::run(cargo_test().arg("--no-run")))?;
-    host_tests::run()
-}
-
-fn lints() -> Result {
-    run::run(&mut clippy(&["--workspace"]))
 }
 
 fn clippy(selection: &[&str]) -> Command {
@@ -186,7 +187,7 @@ fn clippy(selection: &[&str]) -> Command {
 
 /// Covers the browser tests and the injected bugs, which the host does not compile.
 fn wasm_lints() -> Result {
-    tools::rust_target(tools::WASM)?;
+    tools::check_rust_target(tools::WASM)?;
     run::run(&mut clippy(&["--package", "raft-kv-web", "--target", tools::WASM]))
 }
 
@@ -194,29 +195,17 @@ fn wasm_lints() -> Result {
 /// benchmark is left out, because it measures the nodes through interfaces that only Linux has.
 fn macos_lints() -> Result {
     const MACOS: &str = "aarch64-apple-darwin";
-    tools::rust_target(MACOS)?;
+    if tools::check_rust_target(MACOS).is_err() {
+        run::run(Command::new("rustup").args(["target", "add", MACOS]))?;
+    }
     let stand_ins = ["CC", "CXX", "AR"].map(|tool| (format!("{tool}_{MACOS}"), "true"));
     let selection = ["--workspace", "--exclude=raft-kv-bench", "--target", MACOS];
     run::run(clippy(&selection).envs(stand_ins))
 }
 
-/// Always selects the whole workspace, so that features unify the same way and nothing is rebuilt.
-fn cargo_test() -> Command {
-    cargo(["test", "--workspace"])
-}
-
 fn released_page() -> Result {
     web::end_to_end(Profile::Dist, &[])?;
     web::end_to_end(Profile::Dist, &["--ignored", "full::"])
-}
-
-fn wasm_pack_test() -> Result {
-    tools::rust_target(tools::WASM)?;
-    tools::browser()?;
-    tools::wasm_bindgen()?;
-    // `no-install` keeps wasm-pack from downloading other versions of the tools we installed.
-    let arguments = ["test", "--mode", "no-install", "--headless", "--chrome", "web"];
-    run::run(tools::wasm_pack()?.args(arguments).args(["--profile", Profile::Quick.name()]))
 }
 
 fn docs() -> Result {
@@ -235,12 +224,14 @@ fn check_fuzz_targets() -> Result {
 }
 
 fn full_sweeps() -> Result {
-    let tests = ["explore", "formats", "images", "properties", "simulation", "view"];
-    let tests = tests.map(|name| format!("--test={name}"));
-    run::run(cargo_test().args(tests).env("RAFT_FULL_SWEEPS", "1"))
+    run::run(&mut shared_build::binaries())?;
+    for name in ["core", "images", "long", "web"] {
+        run::run(shared_build::test(name).env("RAFT_FULL_SWEEPS", "1"))?;
+    }
+    run::run(shared_build::test("node").arg("properties::").env("RAFT_FULL_SWEEPS", "1"))
 }
 
 fn full_store() -> Result {
-    run::run(&mut run::build_binaries())?;
-    run::run(cargo_test().args(["--test", "processes", "--", "--ignored", "full_store::"]))
+    run::run(&mut shared_build::binaries())?;
+    run::run(shared_build::test("node").args(["--ignored", "full_store::"]))
 }

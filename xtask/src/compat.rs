@@ -2,7 +2,7 @@
 
 use crate::run::{self, Result, cargo};
 use crate::steps::{Step, run_steps};
-use crate::{dist, tools, web};
+use crate::{dist, tools};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -42,7 +42,7 @@ A program named by its variable or found on PATH is used first. Otherwise it is
 installed if possible, or the step says what to install.
 
   ETCD, ETCDCTL, ETCDUTL    3.5.13 or later; unpacked into target/tools from
-                            apt, or else from Debian unstable
+                            Debian unstable
   GO_PACKAGES               Go and the tests' sources, from Debian unstable
   DEBIAN_MIRROR,            where Debian unstable is, and the keys that sign it
   DEBIAN_KEYRING            (default: those of the system); the workflow Verify
@@ -83,7 +83,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 18] = [
+    let steps: [Step<&(dyn Fn() -> Result + Sync)>; 18] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "lag", run: &lag },
         Step { name: "etcdctl", run: &etcdctl },
@@ -138,8 +138,6 @@ fn kubernetes() -> Result {
 
 fn undo() -> Result {
     tools::browser()?;
-    // The node embeds the page.
-    web::build(web::Profile::Dist)?;
     let programs = [
         ("OPENSSL", tools::openssl()?),
         ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
@@ -289,7 +287,9 @@ fn consumer<const N: usize>(name: &str, flags: &[&str], programs: [(&str, PathBu
 
 /// Builds the programs, and returns the command that runs a script of tests/long/compat on them.
 fn script(python: &Path, name: &str) -> Result<Command> {
-    run::run(&mut cargo(["build", "--release", "--package", "raft-kv", "--bins"]))?;
+    // The check of undo uses the page.
+    let mut build = cargo(["build", "--release", "--package", "raft-kv", "--bins"]);
+    run::run(build.env_remove(run::WITHOUT_PAGE))?;
     script_on(python, name)
 }
 

@@ -2,7 +2,7 @@
 //! bench/costs.
 
 use crate::run::{self, Result, cargo};
-use crate::{dist, tools};
+use crate::{dist, shared_build, tools};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
@@ -64,8 +64,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         groups.extend(GROUPS);
     }
 
-    // Selecting the package's test in the whole workspace shares the build of all tests.
-    run::run(&mut cargo(["test", "--workspace", "--no-run", "--test", "costs"]))?;
+    run::run(&mut shared_build::with_clippy(shared_build::program("raft-costs")))?;
     if groups.contains(&"core") {
         tools::valgrind()?;
         run::run(&mut cargo(["build", "--release", "--package", "raft-kv-core-bench"]))?;
@@ -73,7 +72,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     }
     if groups.contains(&"node") || groups.contains(&"load") {
         tools::valgrind()?;
-        let node = node.map_or_else(|| dist::build_binary("raft-kv"), Ok)?;
+        let node = node.map_or_else(|| dist::build_for_measuring("raft-kv"), Ok)?;
         options.extend(["--node".into(), node.into()]);
     }
     options.extend(["--profiles".into(), target.join("costs").into()]);
@@ -88,7 +87,9 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         // The clients of a debug build are too slow to keep a leader busy.
         run::run(&mut cargo(["build", "--release", "--package", "raft-kv-costs"]))?;
         // It starts its clusters with the programs that are beside it.
-        dist::BINARIES.into_iter().try_for_each(|name| dist::build_binary(name).map(drop))?;
+        dist::BINARIES
+            .into_iter()
+            .try_for_each(|name| dist::build_for_measuring(name).map(drop))?;
         measure("release", &load)?;
     }
     Ok(())

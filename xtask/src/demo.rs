@@ -1,6 +1,7 @@
 //! `cargo xtask demo`: builds the binaries, runs `raft-kv demo`, and builds the page meanwhile.
 
 use crate::run::{self, Result, file_error};
+use crate::shared_build;
 use crate::web::{self, Profile};
 use std::net::TcpStream;
 use std::os::unix::fs::symlink;
@@ -14,8 +15,7 @@ usage: cargo xtask demo [--keep]
 
 Builds the binaries, and runs `raft-kv demo`: three nodes on localhost:8001, 8002
 and 8003. Ctrl-C stops them. The page is built while they run, and each node
-serves it as soon as it is ready. The binaries are in target/debug, and
-`cargo xtask test` uses the same build.
+serves it as soon as it is ready. The binaries are in target/debug.
 
   cargo xtask demo           start a new cluster in target/demo
   cargo xtask demo --keep    restart the previous cluster with its data
@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         ));
     }
     println!("Building raft-kv and raft-cli. The first build takes a few minutes.");
-    run::run(&mut run::build_binaries())?;
+    run::run(&mut shared_build::binaries_without_lints())?;
 
     let target = path::absolute(run::target_dir()?).map_err(|error| error.to_string())?;
     let dir = target.join("demo");
@@ -82,7 +82,7 @@ fn start_building_page(log: &Path) -> Result {
 /// Builds the page, embeds it for nodes that are started by hand, and shows it to the running ones.
 fn build_page() -> Result {
     web::build(Profile::Quick)?;
-    run::run(&mut run::build_binaries())?;
+    run::run(&mut shared_build::binaries_without_lints())?;
     let dist = path::absolute(web::DIST).map_err(|error| error.to_string())?;
     let page_link = run::target_dir()?.join(PAGE_LINK);
     symlink(dist, &page_link).map_err(file_error(&page_link))

@@ -7,19 +7,20 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask deny
 
 Runs cargo-deny: licences, duplicates, sources and security advisories.
-Downloads the advisory database. `cargo xtask verify` runs all but the advisories.
+If the advisory database cannot be downloaded, that check prints SKIPPED, or fails
+if the variable CI is set.
 ";
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
-    match arguments {
-        [] => check(&[]),
-        other => Err(run::bad_arguments(other)),
+    if !arguments.is_empty() {
+        return Err(run::bad_arguments(arguments));
     }
-}
-
-/// Runs the checks whose result depends only on the lock file, and so needs no network.
-pub(crate) fn without_advisories() -> Result {
-    check(&["licenses", "bans", "sources"])
+    check(&["licenses", "bans", "sources"])?;
+    // Downloading first tells a missing network from an advisory.
+    if run::run(tools::cargo_deny()?.args(["fetch", "db"])).is_err() {
+        return run::skipped("the security advisories, whose database is out of reach");
+    }
+    check(&["--disable-fetch", "advisories"])
 }
 
 fn check(checks: &[&str]) -> Result {

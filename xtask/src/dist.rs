@@ -85,7 +85,6 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     match arguments {
         [] => {}
         ["--tools"] => {
-            web::build(web::Profile::Dist)?;
             recreate(&out)?;
             pack_client(&out)?;
             pack_checker(&out)?;
@@ -93,7 +92,6 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         }
         _ => return Err(run::bad_arguments(arguments)),
     }
-    // The binaries embed the page, so the page comes first.
     web::build(web::Profile::Dist)?;
     stage_files(stage)?;
     recreate(&out)?;
@@ -128,15 +126,25 @@ pub(crate) fn output_dir() -> Result<PathBuf> {
 ///
 /// On Linux it is linked statically with glibc. The alternative, musl, compares memory byte by
 /// byte, and the store does little else than compare keys.
-pub(crate) fn build_binary(name: &str) -> Result<PathBuf> {
+fn build_binary(name: &str) -> Result<PathBuf> {
+    run::run(release_build(name).env_remove(run::WITHOUT_PAGE))?;
+    Ok(run::target_dir()?.join("release").join(name))
+}
+
+/// The same without the page, which no measurement needs.
+pub(crate) fn build_for_measuring(name: &str) -> Result<PathBuf> {
+    run::run(&mut release_build(name))?;
+    Ok(run::target_dir()?.join("release").join(name))
+}
+
+fn release_build(name: &str) -> Command {
     let package = if name == CHECKER { "raft-kv-check" } else { "raft-kv" };
     let mut command = cargo(["rustc", "--release", "--locked"]);
     command.args(["--package", package, "--bin", name]);
     if OS == "linux" {
         command.args(["--", "-C", "target-feature=+crt-static"]);
     }
-    run::run(&mut command)?;
-    Ok(run::target_dir()?.join("release").join(name))
+    command
 }
 
 fn stage_files(stage: &Path) -> Result {

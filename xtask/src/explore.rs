@@ -19,10 +19,8 @@ prints the shortest trace to it and exits 1. M is a whole number.
 const TEST: &str = "large_bounds";
 
 pub(crate) fn run(arguments: &[&str]) -> run::Result {
-    // Without default features, cargo builds neither the node nor the simulator.
-    let mut command =
-        cargo(["test", "--release", "-q", "-p", "raft-kv-tests", "--no-default-features"]);
-    command.args(["--test", "explore", "--", TEST, "--ignored", "--nocapture"]);
+    let mut command = cargo(["test", "--release", "-q", "-p", "raft-kv-long-tests", "--"]);
+    command.args([TEST, "--ignored", "--nocapture"]);
     for pair in arguments.chunks(2) {
         match pair {
             ["--states", number] => command.env("RAFT_EXPLORE_STATES", number),

@@ -1,13 +1,13 @@
 //! Runs the test programs of the workspace side by side.
 //!
 //! Cargo runs one program after another. The process tests mostly wait for timers and disks, so the
-//! cores would be idle for minutes. cargo-nextest solves that too, but takes longer to build than
-//! these tests take to run.
+//! cores would be idle for minutes.
 
 use crate::run::{self, Result, cargo};
+use crate::shared_build;
 use serde_json::Value;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
@@ -24,12 +24,15 @@ struct Job {
 /// Builds and runs all tests that `cargo test --workspace` runs. Prints one line for each program,
 /// and the whole output of those that fail.
 pub(crate) fn run() -> Result {
-    let messages = cargo_messages(cargo(["test", "--workspace", "--no-run"]))?;
-    check_that_the_build_is_shared()?;
+    let messages = shared_build::messages(shared_build::everything())?;
+    shared_build::check_that_it_is_shared()?;
     let mut jobs = Vec::from_iter(messages.iter().filter_map(Job::from_message));
-    jobs.push(Job { name: "doctests".into(), command: cargo(["test", "--workspace", "--doc"]) });
+    // The step `journeys` runs it, once the page is built.
+    jobs.retain(|job| job.name != "e2e/e2e");
+    let doctests = shared_build::with_clippy(cargo(["test", "--workspace", "--doc"]));
+    jobs.push(Job { name: "doctests".into(), command: doctests });
     // The process tests take longest, so they start first.
-    jobs.sort_by_key(|job| job.name != "tests/node");
+    jobs.sort_by_key(|job| job.name != "node/node");
     let cores = thread::available_parallelism().map_or(1, usize::from);
     jobs[0].command.arg(format!("--test-threads={}", PROCESS_TESTS_PER_CORE * cores));
     println!("Running {} test programs. The process tests take a few minutes.", jobs.len());
@@ -52,39 +55,6 @@ pub(crate) fn run() -> Result {
     } else {
         Err(format!("tests have failed in {}; see their output above", failed.join(", ")))
     }
-}
-
-/// Runs a build, and returns what cargo reports about each target.
-fn cargo_messages(mut build: Command) -> Result<Vec<Value>> {
-    let failed = format!("`{}` failed; see its output above", run::command_line(&build));
-    build.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
-    let lines = run::output(&mut build).ok_or(failed)?;
-    Ok(lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
-}
-
-/// Checks that the demo, and the smallest selections with the core, need nothing but the build of
-/// all tests. A test in tests/tidy finds the usual cause of a difference.
-fn check_that_the_build_is_shared() -> Result {
-    let library = |package| cargo(["build", "--lib", "--package", package]);
-    let libraries = |build| -> Result<Vec<Value>> {
-        let messages = cargo_messages(build)?.into_iter();
-        let libraries = messages.filter(|it| it["target"]["kind"][0] == "lib");
-        // A selected library is also linked into the profile's directory, under a fixed name.
-        let files = libraries.filter_map(|it| it["filenames"].as_array()?.last().cloned());
-        Ok(files.collect())
-    };
-    let shared = libraries(cargo(["test", "--workspace", "--no-run", "--quiet"]))?;
-    for mut build in [run::build_binaries(), library("raft-kv-replica"), library("raft-kv-sim")] {
-        let line = run::command_line(&build);
-        build.arg("--quiet");
-        if let Some(file) = libraries(build)?.iter().find(|file| !shared.contains(file)) {
-            return Err(format!(
-                "`{line}` builds {file}, which the tests do not use; see the comments in \
-                 core/protocol/Cargo.toml and on the profiles in Cargo.toml"
-            ));
-        }
-    }
-    Ok(())
 }
 
 impl Job {

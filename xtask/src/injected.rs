@@ -22,8 +22,8 @@ pub(crate) fn run(arguments: &[&str]) -> run::Result {
 
 /// Tests the page's what-if scenarios, lessons and challenges with their bugs enabled.
 pub(crate) fn in_page() -> run::Result {
-    let tests = ["whatif", "lessons", "challenges", "simulation"].map(|name| ["--test", name]);
-    run_with_bugs(cargo(["test", "--release", "-q", "-p", "raft-kv-web"]).args(tests.concat()))
+    let tests = ["--test=web", "--", "whatif::", "lessons::", "challenges::", "simulation::"];
+    run_with_bugs(cargo(["test", "--release", "-q", "-p", "raft-kv-web"]).args(tests))
 }
 
 /// Uses a separate target directory, because changing `RUSTFLAGS` rebuilds everything.

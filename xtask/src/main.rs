@@ -15,11 +15,13 @@ mod host_tests;
 mod injected;
 mod lints;
 mod mutants;
+mod one_crate;
 mod package;
 mod project;
 mod recipes;
 mod release;
 mod run;
+mod shared_build;
 mod site;
 mod soak;
 mod steps;
@@ -38,8 +40,7 @@ const HELP: &str = "\
 usage: cargo xtask COMMAND
 
   demo           build everything and run three nodes on localhost:8001..8003
-  quick          between two edits: unit tests, golden scripts and a few seeds
-  test           before a commit: everything that CI runs
+  test           everything that CI runs, or the checks of one crate
   verify         the long checks: a bounded run of most commands below
   web            build the page into web/dist
   dist           build the binaries, the Debian package and the image into target/archive
@@ -72,7 +73,6 @@ struct Command {
 
 const COMMANDS: &[Command] = &[
     Command { name: "demo", help: demo::HELP, run: demo::run },
-    Command { name: "quick", help: checks::QUICK_HELP, run: checks::quick },
     Command { name: "test", help: checks::TEST_HELP, run: checks::test },
     Command { name: "verify", help: checks::VERIFY_HELP, run: checks::verify },
     Command { name: "web", help: web::HELP, run: web::run },

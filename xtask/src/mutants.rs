@@ -54,6 +54,8 @@ struct Pass {
     profile: &'static str,
     packages: &'static [&'static str],
     targets: &'static [&'static str],
+    /// Selects tests by their names, unless it is empty.
+    filters: &'static [&'static str],
     features: &'static str,
     /// A run longer than this counts as a hang. It is many times the normal duration.
     timeout_s: u32,
@@ -64,8 +66,9 @@ struct Pass {
 const PASSES: [Pass; 4] = [
     Pass {
         profile: "mutants",
-        packages: &["raft-kv-tests"],
-        targets: &["--test=scripts"],
+        packages: &["raft-kv-core-tests"],
+        targets: &["--tests"],
+        filters: &["scripts::"],
         features: "",
         timeout_s: 60,
     },
@@ -73,20 +76,23 @@ const PASSES: [Pass; 4] = [
         profile: "mutants",
         packages: &run::CORE_PACKAGES,
         targets: &["--lib"],
+        filters: &[],
         features: "",
         timeout_s: 300,
     },
     Pass {
         profile: "dev",
-        packages: &["raft-kv-tests"],
-        targets: &["--test=simulation"],
-        features: "raft-kv-tests/sim",
+        packages: &["raft-kv-core-tests"],
+        targets: &["--tests"],
+        filters: &["simulation::"],
+        features: "raft-kv-core-tests/sim",
         timeout_s: 600,
     },
     Pass {
         profile: "dev",
-        packages: &["raft-kv-tests"],
-        targets: &["--test=formats", "--test=images", "--test=properties"],
+        packages: &["raft-kv-core-tests", "raft-kv-image-tests"],
+        targets: &["--tests"],
+        filters: &[],
         features: "",
         timeout_s: 900,
     },
@@ -170,7 +176,7 @@ impl Pass {
         let mut command = cargo(["test", "--quiet", "--no-default-features", "--features"]);
         command.args([self.features, "--profile", self.profile]).args(self.targets);
         command.args(self.packages.iter().map(|package| format!("--package={package}")));
-        run::run(&mut command)
+        run::run(command.arg("--").args(self.filters))
     }
 
     /// Runs the tests on all mutants or only on earlier survivors, restricted to `named` unless
@@ -209,7 +215,8 @@ impl Pass {
         if paths != SLICE {
             command.arg(format!("--jobs={}", jobs()));
         }
-        run_cargo_mutants(&mut command)
+        // Cargo-mutants passes these to cargo, and cargo passes them to the test programs.
+        run_cargo_mutants(command.args(["--", "--"]).args(self.filters))
     }
 }
 

@@ -1,15 +1,19 @@
 //! Helpers for running other programs.
 
 use serde_json::Value;
+use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::panic::resume_unwind;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::{env, thread};
 
 /// The packages of a node that do no I/O.
 pub(crate) const CORE_PACKAGES: [&str; 5] =
     ["raft-kv-consensus", "raft-kv-protocol", "raft-kv-store", "raft-kv-log", "raft-kv-replica"];
+
+/// Gives a release build of the binaries a placeholder for the page. See native/build.rs.
+pub(crate) const WITHOUT_PAGE: &str = "BUILD_RAFT_KV_WITHOUT_PAGE";
 
 /// Errors are messages for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
@@ -20,8 +24,8 @@ pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     command.args(arguments);
     // These variables would override the per-target flags in .cargo/config.toml.
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
-    // The commands that need the page build it themselves, and the others should not wait for it.
-    command.env("BUILD_RAFT_KV_WITHOUT_PAGE", "1");
+    // Most release builds need no page, and should not wait for it.
+    command.env(WITHOUT_PAGE, "1");
     // `cargo run` sets these for xtask. The build script of AWS-LC watches them, so passing them on
     // would rebuild the node whenever xtask and plain cargo take turns.
     for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
@@ -32,12 +36,14 @@ pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     command
 }
 
-/// Returns the command that builds `raft-kv` and `raft-cli` into target/debug.
-///
-/// It selects a test of their package in the whole workspace. Cargo then chooses the same features
-/// as for all tests, so the demo and the tests share one build.
-pub(crate) fn build_binaries() -> Command {
-    cargo(["test", "--workspace", "--no-run", "--test", "binaries"])
+/// The value of `PATH` with `dirs` in front.
+pub(crate) fn path_with(dirs: &[PathBuf]) -> Result<OsString> {
+    let mut all = Vec::new();
+    for dir in dirs {
+        all.push(path::absolute(dir).map_err(file_error(dir))?);
+    }
+    all.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
+    env::join_paths(all).map_err(|error| format!("cannot extend PATH: {error}"))
 }
 
 /// Runs two tasks at the same time and waits for both. One build alone leaves cores idle while it

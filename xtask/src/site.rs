@@ -27,7 +27,8 @@ const SUMMARY: &str = "docs/SUMMARY.md";
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
     match arguments {
-        [] => web::build(web::Profile::Dist).and_then(|()| run::run(&mut run::build_binaries()))?,
+        [] => web::build(web::Profile::Dist)
+            .and_then(|()| run::run(&mut crate::shared_build::binaries()))?,
         ["--no-build"] => {}
         other => return Err(run::bad_arguments(other)),
     }

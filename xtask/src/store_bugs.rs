@@ -70,7 +70,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
 /// Builds the simulator from a patched copy of the source, and returns its path.
 fn build(patches: &Files) -> Result<PathBuf> {
     let mut files = Files::new();
-    for path in ["Cargo.toml", "consensus", "core", "native/text", "sim"] {
+    for path in ["Cargo.toml", "check", "consensus", "core", "native/text", "sim"] {
         read(Path::new(path), &mut files)?;
     }
     for (path, patch) in patches {
@@ -79,9 +79,11 @@ fn build(patches: &Files) -> Result<PathBuf> {
     }
     let file = files.entry("Cargo.toml".into()).or_default();
     let manifest = as_text(file)?;
-    let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
-    let (members, _) = members.ok_or("Cargo.toml has no list of members")?;
-    let manifest = manifest.replacen(members, r#""sim""#, 1);
+    let (_, rest) = manifest
+        .split_once("\n[workspace.package]")
+        .ok_or("[workspace.package] no longer follows the members in Cargo.toml")?;
+    let manifest =
+        format!("[workspace]\nresolver = \"3\"\nmembers = [\"sim\"]\n[workspace.package]{rest}");
     // The copy leaves out most users of the workspace's dependencies and fields.
     *file = manifest.replacen("[workspace.lints.cargo]\n", UNUSED_IN_WORKSPACE, 1).into_bytes();
     read(Path::new("Cargo.lock"), &mut files)?;

@@ -1,23 +1,19 @@
-//! External tools. Each function looks for its tool and installs it only if it is missing.
+//! External tools. A tool that is named by its variable, or is on `PATH`, is used as it is.
+//! Otherwise it is installed from its one source, or the error says what to install.
 
 use crate::debian::Release;
 use crate::run::{self, Result, cargo, output};
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
 /// The page's compilation target.
 pub(crate) const WASM: &str = "wasm32-unknown-unknown";
-const WASM_PACK_VERSION: &str = "0.15.2";
-/// The prebuilt package lags behind the source release. Both run the tests in the same way.
 const WASM_PACK_PACKAGE: &str = "wasm-pack=0.14.0";
 const CARGO_DEB_VERSION: &str = "3.8.0";
-const CARGO_DENY_VERSION: &str = "0.19.0";
 const CARGO_FUZZ_VERSION: &str = "0.13.2";
 const CARGO_MUTANTS_VERSION: &str = "27.1.0";
-const MDBOOK_VERSION: &str = "0.5.2";
-const LYCHEE_VERSION: &str = "0.23.0";
 const AXE_VERSION: &str = "4.14.2";
 const SHELLCHECK_PACKAGE: &str = "shellcheck=0.11.0";
 const GO_PACKAGE: &str = "go-nocgo=1.26.3";
@@ -38,7 +34,6 @@ const COMPOSE_PACKAGE: &str = "docker-compose=5.5.1";
 const COREDNS_PACKAGE: &str = "coredns=1.8.4";
 const HELM_PACKAGE: &str = "kubernetes-helm=4.2.0";
 const MINIO_PACKAGE: &str = "minio-server=2025.01.20.14.49.07";
-const NGINX_PACKAGE: &str = "nginx=1.31.1";
 const ZSTD_PACKAGE: &str = "zstd=1.5.7";
 /// Older versions answer some calls differently, and Kubernetes does not trust their watches.
 const ETCD_VERSION_MIN: [u32; 3] = [3, 5, 13];
@@ -49,78 +44,55 @@ pub(crate) fn tool<const N: usize>(
     arguments: [&str; N],
 ) -> Result<Command> {
     let mut command = Command::new(name);
-    command.args(arguments).env("PATH", search_path()?);
+    command.args(arguments).env("PATH", run::path_with(&[run::target_dir()?.join("tools/bin")])?);
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     Ok(command)
 }
 
-/// The standard library for a compilation target.
-pub(crate) fn rust_target(target: &str) -> Result {
-    let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]))
-        .ok_or("`rustc` is not installed; install rustup and try again")?;
-    if Path::new(sysroot.trim()).join("lib/rustlib").join(target).exists() {
+/// Checks that the toolchain has the standard library for `target`. In a clone, rustup has added
+/// that of the page. An installation must not change the user's toolchain.
+pub(crate) fn check_rust_target(target: &str) -> Result {
+    let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
+    let dir = output(rustc.args(["--print", "target-libdir", "--target", target]))
+        .ok_or("`rustc` does not run; install rustup and try again")?;
+    if Path::new(dir.trim()).exists() {
         return Ok(());
     }
-    run::run(Command::new("rustup").args(["target", "add", target]))
-}
-
-/// Generates the page's JavaScript bindings. Its version must equal that of the library.
-pub(crate) fn wasm_bindgen() -> Result {
-    let version = wasm_bindgen_version()?;
-    // No --locked, because its published lock file names a yanked version. The default feature,
-    // TLS, takes minutes to build and is not needed for a local browser.
-    let options = ["--no-default-features", "--bin=wasm-bindgen", "--bin=wasm-bindgen-test-runner"];
-    cargo_tool("wasm-bindgen", "wasm-bindgen-cli", &version, &options)
+    Err(format!("Rust's target {target} is missing; run `rustup target add {target}`"))
 }
 
 pub(crate) fn wasm_pack() -> Result<Command> {
-    rust_program("WASM_PACK", "wasm-pack", WASM_PACK_PACKAGE, WASM_PACK_VERSION)
+    tool(from_conda("WASM_PACK", "wasm-pack", WASM_PACK_PACKAGE)?, [])
 }
 
 pub(crate) fn mdbook() -> Result<Command> {
-    rust_program("MDBOOK", "mdbook", &format!("mdbook={MDBOOK_VERSION}"), MDBOOK_VERSION)
+    tool(from_conda("MDBOOK", "mdbook", "mdbook=0.5.2")?, [])
 }
 
 /// The checker of links.
 pub(crate) fn lychee() -> Result<Command> {
-    rust_program("LYCHEE", "lychee", &format!("lychee={LYCHEE_VERSION}"), LYCHEE_VERSION)
-}
-
-/// Returns a command for a program. Compiles it only if it is neither installed nor available
-/// through micromamba.
-fn rust_program(variable: &str, name: &str, package: &str, version: &str) -> Result<Command> {
-    match from_conda(variable, name, package) {
-        Err(_) if env::var_os(variable).is_none() => {
-            cargo_tool(name, name, version, &["--locked"])?;
-            tool(name, [])
-        }
-        found => tool(found?, []),
-    }
+    tool(from_conda("LYCHEE", "lychee", "lychee=0.23.0")?, [])
 }
 
 pub(crate) fn cargo_deb() -> Result {
-    cargo_tool("cargo-deb", "cargo-deb", CARGO_DEB_VERSION, &["--locked"])
+    cargo_tool("cargo-deb", CARGO_DEB_VERSION)
 }
 
 /// Whether buildah, which builds container images, is there or could be installed.
 pub(crate) fn has_buildah() -> Result<bool> {
-    if on_path(Path::new("buildah")).is_none() {
-        apt_install(&["buildah"])?;
-    }
-    Ok(on_path(Path::new("buildah")).is_some())
+    from_debian(&["buildah"], &["buildah"])
 }
 
 pub(crate) fn cargo_deny() -> Result<Command> {
-    let package = format!("cargo-deny={CARGO_DENY_VERSION}");
-    rust_program("CARGO_DENY", "cargo-deny", &package, CARGO_DENY_VERSION)
+    tool(from_conda("CARGO_DENY", "cargo-deny", "cargo-deny=0.19.0")?, [])
 }
 
 pub(crate) fn cargo_fuzz() -> Result {
-    cargo_tool("cargo-fuzz", "cargo-fuzz", CARGO_FUZZ_VERSION, &["--locked"])
+    cargo_tool("cargo-fuzz", CARGO_FUZZ_VERSION)
 }
 
 pub(crate) fn cargo_mutants() -> Result {
-    cargo_tool("cargo-mutants", "cargo-mutants", CARGO_MUTANTS_VERSION, &["--locked"])
+    cargo_tool("cargo-mutants", CARGO_MUTANTS_VERSION)
 }
 
 /// The nightly toolchain, which only the fuzzer needs, for coverage instrumentation.
@@ -146,30 +118,9 @@ pub(crate) fn browser() -> Result {
         .to_owned())
 }
 
-/// The accessibility checker axe-core, unpacked from its npm package to target/tools/axe.min.js.
-pub(crate) fn axe() -> Result {
-    let dir = run::target_dir()?.join("tools");
-    let script = dir.join("axe.min.js");
-    let banner = format!("/*! axe v{AXE_VERSION}\n");
-    let is_present = || fs::read_to_string(&script).is_ok_and(|text| text.starts_with(&banner));
-    if is_present() {
-        return Ok(());
-    }
-    if output(Command::new("npm").arg("--version")).is_none() {
-        apt_install(&["npm"])?;
-    }
-    fs::create_dir_all(&dir)
-        .map_err(|error| format!("cannot create {} ({error})", dir.display()))?;
-    let package = format!("axe-core@{AXE_VERSION}");
-    run::run(Command::new("npm").args(["pack", "--silent", &package]).current_dir(&dir))?;
-    let packed = format!("axe-core-{AXE_VERSION}.tgz");
-    let unpack = ["-xzf", &packed, "--strip-components=1", "package/axe.min.js"];
-    run::run(Command::new("tar").args(unpack).current_dir(&dir))?;
-    if is_present() {
-        Ok(())
-    } else {
-        Err(format!("{} is not axe {AXE_VERSION}", script.display()))
-    }
+/// The accessibility checker axe-core, for web/e2e/axe.rs.
+pub(crate) fn axe() -> Result<PathBuf> {
+    npm_packages("axe", &[&format!("axe-core@{AXE_VERSION}")])
 }
 
 /// Returns a directory whose node_modules has ESLint and TypeScript.
@@ -196,29 +147,11 @@ pub(crate) fn npm_packages(name: &str, packages: &[&str]) -> Result<PathBuf> {
     Ok(dir)
 }
 
-/// Finds ShellCheck, or installs it with micromamba, or else unpacks the system's package.
 pub(crate) fn shellcheck() -> Result<PathBuf> {
-    let dir = run::target_dir()?.join("tools/shellcheck");
-    let unpacked = dir.join("usr/bin/shellcheck");
-    match from_conda("SHELLCHECK", "shellcheck", SHELLCHECK_PACKAGE) {
-        Err(advice) if env::var_os("SHELLCHECK").is_none() => {
-            if !unpacked.exists() {
-                // A fresh system has no lists of packages.
-                if is_root() && on_path(Path::new("apt-get")).is_some() {
-                    run::run(Command::new("apt-get").args(["update", "-qq"]))?;
-                }
-                Release::SYSTEM
-                    .unpack(&["shellcheck"], &dir)
-                    .map_err(|error| format!("{error}; {advice}"))?;
-            }
-            Ok(unpacked)
-        }
-        found => found,
-    }
+    from_conda("SHELLCHECK", "shellcheck", SHELLCHECK_PACKAGE)
 }
 
-/// Returns the directory of a Go toolchain. Finds a recent enough one, or installs it with
-/// micromamba, or else unpacks that of Debian unstable.
+/// Returns the directory of a Go toolchain that is recent enough.
 pub(crate) fn go_root() -> Result<PathBuf> {
     let root_of = |go: &Path| {
         let printed = output(Command::new(go).args(["env", "GOVERSION", "GOROOT"]))?;
@@ -226,54 +159,45 @@ pub(crate) fn go_root() -> Result<PathBuf> {
         let numbers = version.strip_prefix("go")?.split('.').map_while(|it| it.parse().ok());
         (numbers.collect::<Vec<u32>>().as_slice() >= GO_VERSION_MIN.as_slice()).then(|| root.into())
     };
-    if let Some(root) = from_conda("GO", "go", GO_PACKAGE).ok().and_then(|go| root_of(&go)) {
-        return Ok(root);
+    let mut go = find("GO", "go")?;
+    if env::var_os("GO").is_none() && go.as_deref().and_then(root_of).is_none() {
+        go = install_from_conda("go", GO_PACKAGE)?.map(|bin| bin.join("go"));
     }
-    let minimum = GO_VERSION_MIN.map(|number| number.to_string()).join(".");
-    let advice =
-        format!("Go {minimum} or later is needed; install it, and put go on PATH or name it in GO");
-    if env::var_os("GO").is_some() {
-        return Err(advice);
-    }
-    let dir = run::target_dir()?.join("tools/go");
-    let unpacked = dir.join("usr/lib/go/bin/go");
-    if root_of(&unpacked).is_none() {
-        unpack_go(&["golang-go"], &dir).map_err(|error| format!("{error}; {advice}"))?;
-    }
-    root_of(&unpacked).ok_or(advice)
+    let [major, minor] = GO_VERSION_MIN;
+    go.as_deref().and_then(root_of).ok_or_else(|| {
+        format!(
+            "Go {major}.{minor} or later is needed; install micromamba, or install Go and put it \
+             on PATH or name it in GO"
+        )
+    })
 }
 
 /// The programs that inject network partitions, small disks and failing fsyncs into real nodes,
-/// and curl and Python for the runbook and the example of a trace.
+/// and curl and Python for the runbook and the example of a trace. A test says what it lacks.
 pub(crate) fn fault_injection() -> Result {
-    let runs = |name: &&str| output(Command::new(name).arg("-V")).is_some();
-    if ["curl", "ip", "mkfs.ext4", "python3", "strace"].iter().all(runs) {
-        Ok(())
-    } else {
-        apt_install(&["curl", "iproute2", "e2fsprogs", "python3", "strace"])
-    }
+    let programs = ["curl", "ip", "mkfs.ext4", "python3", "strace"];
+    from_debian(&programs, &["curl", "iproute2", "e2fsprogs", "python3", "strace"]).map(drop)
 }
 
 pub(crate) fn valgrind() -> Result {
-    let runs = || output(Command::new("valgrind").arg("--version")).is_some();
-    if !runs() {
-        apt_install(&["valgrind"])?;
+    if from_debian(&["valgrind"], &["valgrind"])? {
+        return Ok(());
     }
-    if runs() {
-        Ok(())
-    } else {
-        Err("counting instructions needs valgrind; install it (on Debian: apt-get install \
-                              valgrind) and try again"
-            .to_owned())
-    }
+    Err("counting instructions needs valgrind; install it and try again".to_owned())
 }
 
 /// perf, which the benchmark uses to count fsyncs. The benchmark also runs without it.
 pub(crate) fn perf() -> Result {
-    match output(Command::new("perf").arg("--version")) {
-        Some(_) => Ok(()),
-        None => apt_install(&["linux-perf"]),
+    from_debian(&["perf"], &["linux-perf"]).map(drop)
+}
+
+/// Installs `packages` if one of the `programs` is missing. Returns whether all are there.
+fn from_debian(programs: &[&str], packages: &[&str]) -> Result<bool> {
+    let are_present = || programs.iter().all(|name| on_path(Path::new(name)).is_some());
+    if !are_present() {
+        apt_install(packages)?;
     }
+    Ok(are_present())
 }
 
 /// Returns the program that `variable` names, or else the program `name` on `PATH`, if any.
@@ -302,11 +226,11 @@ pub(crate) fn etcdutl() -> Result<PathBuf> {
     etcd_program("ETCDUTL", "etcdutl", "version", "etcd-server")
 }
 
-/// Finds a recent enough program of etcd, or unpacks it from the system's package, or else from
-/// that of Debian unstable.
+/// Finds a recent enough program of etcd, or unpacks it from Debian unstable.
 fn etcd_program(variable: &str, name: &str, version_flag: &str, package: &str) -> Result<PathBuf> {
-    let prints_recent = |command: &mut Command| output(command).is_some_and(|o| is_recent_etcd(&o));
-    let is_usable = |program: &PathBuf| prints_recent(Command::new(program).arg(version_flag));
+    let is_usable = |program: &PathBuf| {
+        output(Command::new(program).arg(version_flag)).is_some_and(|text| is_recent_etcd(&text))
+    };
     let minimum = ETCD_VERSION_MIN.map(|number| number.to_string()).join(".");
     let advice = format!(
         "{name} {minimum} or later is needed; install a release of etcd 3.5 (or {package} of \
@@ -321,10 +245,7 @@ fn etcd_program(variable: &str, name: &str, version_flag: &str, package: &str) -
     let dir = run::target_dir()?.join("tools").join(package);
     let unpacked = dir.join("usr/bin").join(name);
     if !is_usable(&unpacked) {
-        let is_offered =
-            prints_recent(Command::new("apt-cache").args(["show", "--no-all-versions", package]));
-        let release = if is_offered { Ok(Release::SYSTEM) } else { Release::unstable() };
-        release
+        Release::unstable()
             .and_then(|it| it.unpack(&[package], &dir))
             .map_err(|error| format!("{error}; {advice}"))?;
     }
@@ -347,17 +268,13 @@ pub(crate) fn go_packages() -> Result<PathBuf> {
     }
     let dir = run::target_dir()?.join("tools/go-packages");
     if !dir.exists() {
-        unpack_go(&["golang-go", "golang-etcd-server-dev", "golang-k8s-apiserver-dev"], &dir)?;
+        let release = Release::unstable()?;
+        let wanted = ["golang-go", "golang-etcd-server-dev", "golang-k8s-apiserver-dev"];
+        let mut packages = release.with_dependencies(&wanted)?;
+        packages.retain(|name| name.starts_with("golang-"));
+        release.unpack(&packages, &dir)?;
     }
     Ok(dir)
-}
-
-/// Unpacks packages of Debian unstable, with the Go packages that they need.
-fn unpack_go(wanted: &[&str], dir: &Path) -> Result {
-    let release = Release::unstable()?;
-    let mut packages = release.with_dependencies(wanted)?;
-    packages.retain(|name| name.starts_with("golang-"));
-    release.unpack(&packages, dir)
 }
 
 /// Returns a directory with the files of containerd, runc and the CNI plugins.
@@ -374,12 +291,12 @@ pub(crate) fn container_packages() -> Result<PathBuf> {
 
 /// nft, with which kube-proxy routes to a Service.
 pub(crate) fn nftables() -> Result {
-    if on_path(Path::new("nft")).is_some() { Ok(()) } else { apt_install(&["nftables"]) }
+    from_debian(&["nft"], &["nftables"]).map(drop)
 }
 
 /// pgrep, with which docs/kubeadm.md waits for a static pod to stop.
 pub(crate) fn pgrep() -> Result {
-    if on_path(Path::new("pgrep")).is_some() { Ok(()) } else { apt_install(&["procps"]) }
+    from_debian(&["pgrep"], &["procps"]).map(drop)
 }
 
 /// Finds a program of Prometheus, or unpacks its Debian package into target/tools.
@@ -453,17 +370,19 @@ pub(crate) fn age(variable: &str, name: &str) -> Result<PathBuf> {
     from_conda(variable, name, AGE_PACKAGE)
 }
 
-/// Finds nginx, or installs it from the system's packages, or else with micromamba.
 pub(crate) fn nginx() -> Result<PathBuf> {
-    // As root, conda-forge's build needs a group `nobody`, which Debian does not have.
-    let debians = Path::new("/usr/sbin/nginx");
-    if find("NGINX", "nginx")?.is_none() {
-        apt_install(&["nginx-light"])?;
-        if debians.exists() {
-            return Ok(debians.into());
-        }
+    // Only root has this directory on its PATH.
+    let debians = PathBuf::from("/usr/sbin/nginx");
+    if let Some(found) = find("NGINX", "nginx")? {
+        return Ok(found);
     }
-    from_conda("NGINX", "nginx", NGINX_PACKAGE)
+    if !debians.exists() {
+        apt_install(&["nginx-light"])?;
+    }
+    if debians.exists() {
+        return Ok(debians);
+    }
+    Err("nginx is missing; install it, and put it on PATH or name it in NGINX".to_owned())
 }
 
 /// Finds a program, or installs it into target/tools from a `package` of conda-forge.
@@ -584,7 +503,7 @@ fn has_browser() -> bool {
 }
 
 /// Builds exactly this version of a tool into target/tools, unless it is installed already.
-fn cargo_tool(program: &str, package: &str, version: &str, options: &[&str]) -> Result {
+fn cargo_tool(program: &str, version: &str) -> Result {
     let has = || -> Result<bool> {
         let mut command = tool(program, [])?;
         if program == "cargo-mutants" {
@@ -601,14 +520,11 @@ fn cargo_tool(program: &str, package: &str, version: &str, options: &[&str]) -> 
     let dir = run::target_dir()?.join("tools");
     println!("Installing {program} {version} into {} (once)", dir.display());
     run::run(
-        cargo(["install", "--quiet", "--force", "--version", version, "--root"])
+        cargo(["install", "--quiet", "--force", "--locked", "--version", version, "--root"])
             .arg(&dir)
-            .args(options)
-            .arg(package)
+            .arg(program)
             // A shared build directory compiles common dependencies once.
             .env("CARGO_TARGET_DIR", dir.join("build"))
-            // Without a lock file, avoid dependency versions that need a newer compiler.
-            .env("CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS", "fallback")
             // These tools run for seconds, so optimizing them costs more time than it saves.
             .envs([
                 ("CARGO_PROFILE_RELEASE_LTO", "off"),
@@ -617,25 +533,6 @@ fn cargo_tool(program: &str, package: &str, version: &str, options: &[&str]) -> 
             ]),
     )?;
     if has()? { Ok(()) } else { Err(format!("`{program}` was installed but does not run")) }
-}
-
-/// Reads the wasm-bindgen version that Cargo.toml pins.
-fn wasm_bindgen_version() -> Result<String> {
-    let manifest = fs::read_to_string("Cargo.toml")
-        .map_err(|error| format!("cannot read Cargo.toml: {error}"))?;
-    let pin = manifest.lines().find_map(|line| line.strip_prefix("wasm-bindgen = \"="));
-    let version = pin.and_then(|pin| pin.strip_suffix('"'));
-    version
-        .map(str::to_owned)
-        .ok_or_else(|| "Cargo.toml pins no version of wasm-bindgen (`= \"=...\"`)".to_owned())
-}
-
-fn search_path() -> Result<OsString> {
-    let here = env::current_dir().map_err(|error| format!("no current directory: {error}"))?;
-    let tools = here.join(run::target_dir()?).join("tools/bin");
-    let path = env::var_os("PATH").unwrap_or_default();
-    env::join_paths(std::iter::once(tools).chain(env::split_paths(&path)))
-        .map_err(|error| format!("the PATH cannot be extended: {error}"))
 }
 
 #[cfg(test)]

@@ -2,8 +2,7 @@
 //! that each tracer works.
 
 use crate::run::{self, Result, cargo};
-use crate::tools;
-use std::env;
+use crate::{shared_build, tools};
 use std::process::Command;
 
 /// The hunt on a few labs, for `cargo xtask test`.
@@ -13,18 +12,16 @@ pub(crate) fn hunt() -> Result {
 
 /// The tests that need Go. A hunt uses all cores, so they run one at a time.
 fn labs() -> Result<Command> {
-    let others = env::var_os("PATH").unwrap_or_default();
-    let dirs = [tools::go_root()?.join("bin")].into_iter().chain(env::split_paths(&others));
-    let path = env::join_paths(dirs).map_err(|error| error.to_string())?;
-    let mut command = cargo(["test", "-p", "raft-kv-check", "--test", "labs", "--", "--ignored"]);
-    command.args(["--nocapture", "--test-threads=1"]).env("PATH", path);
+    let mut command = shared_build::test("check");
+    command.args(["--ignored", "--nocapture", "--test-threads=1"]);
+    command.env("PATH", run::path_with(&[tools::go_root()?.join("bin")])?);
     Ok(command)
 }
 
 pub(crate) fn run() -> Result {
-    let go = tools::from_conda("GO", "go", "go-nocgo=1.26.3")?;
+    let go = tools::go_root()?.join("bin/go");
     let javac = tools::from_conda("JAVAC", "javac", "openjdk=25.0.2")?;
-    run::run(cargo(["test", "-p", "raft-kv-check", "--test", "example"]).env("TRACE_SEEDS", "30"))?;
+    run::run(shared_build::test("check").arg("example::").env("TRACE_SEEDS", "30"))?;
     run::run(labs()?.args(["--skip", "measure"]))?;
     run::run(
         cargo([

@@ -1,13 +1,12 @@
 //! Builds the tutorial's programs, and runs them and its commands on real nodes.
 
-use crate::run::{self, Result, cargo, file_error};
-use crate::tools;
+use crate::run::{self, Result, file_error};
+use crate::{shared_build, tools};
 use std::path;
 use std::process::Command;
 
 pub(crate) fn run() -> Result {
-    // This selects the same features as the tests do, and so shares their build.
-    run::run(&mut cargo(["build", "--workspace", "--bins", "--example", "tutorial"]))?;
+    run::run(shared_build::binaries().arg("--example=tutorial"))?;
     let debug = run::target_dir()?.join("debug");
     let packages = tools::go_packages()?;
     let packages = path::absolute(&packages).map_err(file_error(&packages))?;

@@ -1,9 +1,9 @@
-//! `cargo xtask verify upgrade`: rolling upgrades between real builds. One leads from release 0.4
+//! `cargo xtask verify upgrade`: rolling upgrades between real builds. One leads from release 0.5
 //! to this build, and one from this build to one that has one more cluster version, as the next
 //! release that adds a command will.
 
-use crate::dist;
 use crate::run::{self, Result, cargo};
+use crate::{dist, shared_build};
 use std::fs;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
@@ -12,15 +12,15 @@ use std::process::Command;
 const VERSION_FILE: &str = "core/protocol/src/api/command.rs";
 const DEFINITION: &str = "pub const CLUSTER_VERSION_MAX: u32 = ";
 
-/// The commit of release 0.4.
-const RELEASE_COMMIT: &str = "20361305";
+/// The commit of release 0.5.
+const RELEASE_COMMIT: &str = "a8a0add4";
 
 pub(crate) fn run() -> Result {
     let (released, next) = (build_release()?, build_next()?);
-    run::run(&mut run::build_binaries())?;
-    let mut test = cargo(["test", "--workspace", "--test=processes", "--", "--ignored"]);
+    run::run(&mut shared_build::binaries())?;
+    let mut test = shared_build::test("node");
     test.env("RAFT_RELEASED_BUILD", released).env("RAFT_NEXT_BUILD", next);
-    run::run(test.arg("versions::"))
+    run::run(test.args(["--ignored", "versions::"]))
 }
 
 /// The absolute path of a directory for a copy of the source.
@@ -35,9 +35,9 @@ fn build(copy: &Path) -> Result<PathBuf> {
     Ok(copy.join("target/debug/raft-kv"))
 }
 
-/// Builds the node of release 0.4. The files get the time of its commit, so cargo builds them once.
+/// Builds the node of release 0.5. The files get the time of its commit, so cargo builds them once.
 fn build_release() -> Result<PathBuf> {
-    let copy = copy_dir("release-0.4")?;
+    let copy = copy_dir("release-0.5")?;
     let archive = copy.join("source.tar");
     dist::create_parent(&archive)?;
     run::run(Command::new("git").args(["archive", RELEASE_COMMIT, "--output"]).arg(&archive))

@@ -88,12 +88,12 @@ impl Node {
         config.limits = scale.limits();
         let disk = Disk::new(&config);
         let incarnation = config.incarnation;
-        let undo = UndoSettings {
+        config.undo = Some(UndoSettings {
             retention: UNDO_RETENTION,
             bytes_max: None,
             since: Index(0),
             incarnation,
-        };
+        });
 
         let replica = Replica::restore(config, Durable::default(), now);
         let mut replica = replica.expect("the settings are valid");
@@ -102,7 +102,6 @@ impl Node {
             replica.step(now, Input::SupportedVersion(node, CLUSTER_VERSION_MAX));
             replica.step(now, Input::Capacity(node, incarnation, scale.of(MEMORY_LIMIT_BYTES)));
         }
-        replica.step(now, StorageInput::Undo(undo).into());
         let volume = Volume { total_bytes: DISK_BYTES, free_bytes: DISK_BYTES };
         let space = DiskSpace::empty(volume);
         replica.step(now, StorageInput::Space(space).into());

@@ -1,8 +1,10 @@
-//! A node's settings: identity, timeouts and limits.
+//! All that a driver tells a replica at its start, apart from the log.
 
-use raft_kv_consensus::{self as raft, Extensions, Hold, Holds, Member};
+use crate::recall::Recall;
+use raft_kv_consensus::{self as raft, Extensions, Hold, Holds, LogSize, Member, Profile};
 use raft_kv_protocol::config::{Limits, Timing};
 use raft_kv_protocol::id::{Incarnation, NodeId};
+use raft_kv_store::journal::undo::UndoSettings;
 use std::time::Duration;
 
 /// One node's configuration.
@@ -35,10 +37,32 @@ pub struct Config {
     pub timing: Timing,
     /// Bounds on sizes and counts.
     pub limits: Limits,
+    /// The highest cluster version that this build supports. With `None`, this node does not give
+    /// a new cluster its version.
+    pub cluster_version_max: Option<u32>,
+    /// How many bytes of the store this node's memory can hold. With `None`, there is no limit.
+    pub capacity_bytes: Option<u64>,
+    /// How many bytes of the store its disk can hold. With `None`, that follows from the driver's
+    /// [measurements](crate::storage::StorageInput::Space).
+    pub disk_bytes: Option<u64>,
+    /// The quota that this node was given, if any. The smallest among the voters applies.
+    pub quota_bytes: Option<u64>,
+    /// This node's name and client URLs, which it has published in the configuration.
+    pub profile: Profile,
+    /// How to keep the [undo history](raft_kv_store::journal::undo). With `None`, there is none.
+    pub undo: Option<UndoSettings>,
+    /// The last [`Effects::recall`](crate::Effects::recall) that this incarnation has stored, or
+    /// else the default. With `None`, the node cannot tell that a majority has lost committed
+    /// entries. That must then be so on all nodes.
+    pub recall: Option<Recall>,
+    /// The entries that the driver has [skipped](raft_kv_consensus::Durable::skip_committed). They
+    /// count towards the next checkpoint.
+    pub skipped: LogSize,
 }
 
 impl Config {
     /// A configuration with the default timing and limits, for a transport without duplicates.
+    /// A real node names every field instead, so that it cannot forget a new one.
     pub fn new(id: NodeId, incarnation: Incarnation, members: Vec<Member>, seed: u64) -> Self {
         Self {
             id,
@@ -53,6 +77,14 @@ impl Config {
             extensions: Extensions::default(),
             timing: Timing::default(),
             limits: Limits::default(),
+            cluster_version_max: None,
+            capacity_bytes: None,
+            disk_bytes: None,
+            quota_bytes: None,
+            profile: Profile::default(),
+            undo: None,
+            recall: None,
+            skipped: LogSize::default(),
         }
     }
 

@@ -52,7 +52,7 @@ pub struct Effects {
     pub storage: Vec<StorageTask>,
     /// Work on the disk for followers and archivers that lag behind.
     pub fetches: Vec<Fetch>,
-    /// What to store for [`Input::Recalled`](crate::Input::Recalled). Nothing waits for that, and a
+    /// What to store for [`Config::recall`](crate::Config::recall). Nothing waits for that, and a
     /// crash may lose it.
     pub recall: Option<Box<Recall>>,
     /// Events for logs, traces and visualization.

@@ -2,12 +2,11 @@
 
 use crate::jobs::JobResult;
 use crate::message::Envelope;
-use crate::recall::Recall;
 use crate::requests::authentication::LoginSetup;
 use crate::requests::checked::Checked;
 use crate::storage::StorageInput;
 use crate::storage::fetches::Fetched;
-use raft_kv_consensus::{Hold, LogSize, Profile};
+use raft_kv_consensus::Hold;
 use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::api::{Caller, WatchRequest};
 use raft_kv_protocol::error::Error;
@@ -118,32 +117,23 @@ pub enum Input {
     /// A reading of this node's wall clock. A leader records the time on which the voters' clocks
     /// agree in its commands. It may jump in either direction, and affects nothing else.
     WallClock(UnixTime),
-    /// The capacity of this incarnation of a node, in bytes. The driver reports the node's own at
-    /// startup, and a peer's whenever it connects. Without any report, the store has no capacity.
+    /// The [capacity](crate::Config::capacity_bytes) of this incarnation of a node. The driver
+    /// reports a peer's whenever that connects, and the node's own if it changes.
     Capacity(NodeId, Incarnation, u64),
-    /// The quota in bytes that this node was given, if any. The smallest among the voters applies.
+    /// The node's [quota](crate::Config::quota_bytes) has changed.
     Quota(Option<u64>),
-    /// The highest cluster version that a node supports, reported like its capacity. Without any
-    /// report, the cluster keeps its version.
+    /// The highest cluster version that a node supports, reported like its capacity.
     SupportedVersion(NodeId, u32),
-    /// This node's name and client URLs, which it then has published in the configuration.
-    Profile(Profile),
     /// What this node needs to turn authentication on. The driver reports it before its next
     /// request, whenever [`Effects::needs_token_key`](crate::Effects::needs_token_key) is set.
     Login(LoginSetup),
     /// A report about the disk, or the result of a task from
     /// [`Effects::storage`](crate::Effects::storage).
     Storage(StorageInput),
-    /// The last [`Effects::recall`](crate::Effects::recall) that this incarnation has stored, or
-    /// else the default. The driver reports it at startup, on all nodes or on none.
-    Recalled(Box<Recall>),
     /// The [lifecycle](crate::lifecycle) holds the node for this reason.
     Hold(Hold),
     /// The lifecycle lifts this hold.
     Lift(Hold),
-    /// The entries that the driver has [skipped](raft_kv_consensus::Durable::skip_committed) at
-    /// startup. They count towards the next checkpoint.
-    Skipped(LogSize),
     /// Asks for the applied state, for the backup with this ID. It appears in
     /// [`Effects::backups`](crate::Effects::backups).
     Backup(Ticket),

@@ -80,16 +80,13 @@
 //! 8. Act on `stop`, `availability` and `needs_token_key`, and hand out the `backups`. Step
 //!    `Input::Idle` after all effects, or else the deadline can stay due.
 //! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
-//! 10. For an [undo history](raft_kv_store::journal::undo), step `StorageInput::Undo` before
-//!     anything else.
-//! 11. Run the [`fetches`](Fetch) off the main loop. They read old entries and snapshots
+//! 10. Run the [`fetches`](Fetch) off the main loop. They read old entries and snapshots
 //!     for followers and archivers. Keep old segments of the log as `upkeep` asks, and report
 //!     where the log starts.
-//! 12. Execute the [`storage`](storage::StorageTask) tasks, and
+//! 11. Execute the [`storage`](storage::StorageTask) tasks, and
 //!     [report](storage::StorageInput) each checkpoint and the space on the disk.
-//! 13. Step `Input::Skipped` and `Input::Recalled` at startup, and store each [`Effects::recall`].
-//!     Without the latter, a node cannot tell that a majority has lost committed entries.
-//! 14. A busy driver should turn requests into [`Checked`] ones on other threads, and let small
+//! 12. Store each [`Effects::recall`], and pass the last one in [`Config::recall`].
+//! 13. A busy driver should turn requests into [`Checked`] ones on other threads, and let small
 //!     reads share an [`Input::Barrier`]. It must [release](ReadView::release) each view.
 //!
 //! The other methods of a replica only report its state, for status pages, metrics and checks.

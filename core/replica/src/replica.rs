@@ -62,7 +62,7 @@ use crate::state::State;
 use crate::storage::fetches::Fetch;
 use crate::storage::fetches::Spools;
 use crate::storage::garbage::Garbage;
-use crate::storage::{CloneHolder, Storage};
+use crate::storage::{CloneHolder, DiskCapacity, Storage, StorageInput};
 use raft_kv_consensus::{
     self as raft, Durable, Hint, Output, Raft, RestoreError, SnapshotWrite, WriteBatch,
 };
@@ -79,7 +79,8 @@ use rand_pcg::Pcg32;
 /// One node of the cluster: Raft and the state machine that it replicates.
 #[derive(Clone, Debug)]
 pub struct Replica {
-    state: State,
+    // The tests of the parts use the two fields that the crate can see.
+    pub(crate) state: State,
     clocks: Clocks,
     /// The work of applying and responding since `effects` last began.
     work: Work,
@@ -99,8 +100,8 @@ pub struct Replica {
     watchers: Watchers,
     maintenance: Maintenance,
     versions: Versions,
-    state_checks: StateChecks,
-    /// Set once the driver has [recalled](Input::Recalled) the history.
+    pub(crate) state_checks: StateChecks,
+    /// `None` without [`Config::recall`].
     witness: Option<Witness>,
     quotas: Quotas,
     publisher: Publisher,
@@ -136,7 +137,7 @@ impl Replica {
         let mut store = Store::default();
         let restored_commit = raft.commit_index();
         store.values_mut().set_limits(config.limits.values);
-        Ok(Self {
+        let mut replica = Self {
             ticks: Ticks::new(raft.log().last()),
             state: State {
                 config,
@@ -181,7 +182,31 @@ impl Replica {
             directives: Directives::default(),
             is_defragmenting: false,
             effects: Effects::default(),
-        })
+        };
+        replica.configure_parts();
+        Ok(replica)
+    }
+
+    /// Gives the parts those settings of which they keep a record.
+    fn configure_parts(&mut self) {
+        let Config { id, incarnation, .. } = self.state.config;
+        self.storage.checkpoints.on_applied(self.state.config.skipped);
+        if let Some(recall) = self.state.config.recall.take() {
+            self.on_recalled(&recall);
+        }
+        if let Some(version) = self.state.config.cluster_version_max {
+            self.versions.record(&self.state, id, version);
+        }
+        if self.state.config.undo.is_some() {
+            self.start_undo();
+        }
+        // The disk's capacity is added to the record of the memory's, so it comes second.
+        if let Some(bytes) = self.state.config.capacity_bytes {
+            self.quotas.record(&self.state, id, incarnation, bytes);
+        }
+        if let Some(bytes) = self.state.config.disk_bytes {
+            self.on_storage_input(StorageInput::Capacity(Some(DiskCapacity::of(bytes))));
+        }
     }
 
     /// Processes one input. The results appear in the next [`Replica::effects`].
@@ -246,17 +271,14 @@ impl Replica {
             Input::Capacity(node, incarnation, bytes) => {
                 self.quotas.record(&self.state, node, incarnation, bytes);
             }
-            Input::Quota(bytes) => self.quotas.set_own_quota(bytes),
+            Input::Quota(bytes) => self.state.config.quota_bytes = bytes,
             Input::SupportedVersion(node, version) => {
                 self.versions.record(&self.state, node, version);
             }
-            Input::Profile(profile) => self.publisher.set(profile),
             Input::Login(setup) => self.authentication.set(setup),
             Input::Storage(input) => self.on_storage_input(input),
-            Input::Recalled(recall) => self.on_recalled(&recall),
             Input::Hold(hold) => self.hint(Hint::Hold(hold)),
             Input::Lift(hold) => self.hint(Hint::Lift(hold)),
-            Input::Skipped(entries) => self.storage.checkpoints.on_applied(entries),
             Input::Backup(id) => self.clone_for_backup(id),
             Input::Idle => self.defragment(),
         }

@@ -105,8 +105,6 @@ pub(crate) enum Consequence {
     NewFiles(StoreFiles),
     /// A read has failed in this file.
     Corruption(CorruptFile),
-    /// The store should keep an undo history.
-    Undo,
 }
 
 /// Inputs and tasks.
@@ -127,10 +125,6 @@ impl Storage {
             StorageInput::CacheRoom(bytes) => self.cache_room = Some(bytes),
             StorageInput::OldestRead(number) => self.times.set_oldest_read(state, number),
             StorageInput::Corruption(file) => return Some(Consequence::Corruption(file)),
-            StorageInput::Undo(settings) => {
-                self.undo.set_settings(settings);
-                return Some(Consequence::Undo);
-            }
             StorageInput::CheckpointPrepared => {
                 self.release_clone(CloneHolder::Checkpoint);
                 self.checkpoints.on_prepared(&mut self.tasks);

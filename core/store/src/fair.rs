@@ -48,7 +48,7 @@ pub struct Demand {
     /// The size of the message in memory, together with its binary encoding.
     pub bytes: usize,
     /// If the changes are the first piece of a revision, the
-    /// [length](crate::store::Accounts::framing) of all its pieces, and otherwise 0. A driver
+    /// [length](crate::store::Accounts::change_bytes) of all its pieces, and otherwise 0. A driver
     /// that joins them must reserve that much more.
     pub revision_bytes: usize,
     /// Whether the replica waits if there is no room. The driver must then step

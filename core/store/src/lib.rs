@@ -20,7 +20,7 @@ pub mod typed;
 pub mod values;
 
 pub use store::{
-    Accounts, Ancestry, BYTES_PER_UNIT, COMPARED_BYTES_MAX, CancelFlag, Evictions, Framing, Purge,
+    Accounts, Ancestry, BYTES_PER_UNIT, COMPARED_BYTES_MAX, CancelFlag, Evictions, Purge,
     ReadError, SORTED_BYTES_MAX, Store, Unlimited, WorkBudget, auth, capacity, footprint, journal,
     lease, restore, session, watch,
 };

@@ -16,7 +16,6 @@
 //! | `stamp`, `changes` | Who made each revision and when; what has changed since a moment |
 //! | [`journal`] | The keys and their history in a node's own files; the undo history |
 //! | [`watch`] | Streams of changes, which are local to a node and not replicated |
-//! | `framing` | The length of a change in the message of such a stream |
 //! | [`lease`] | Leases, their owners and their clock |
 //! | `claims` | The claims with which locks mark their keys |
 //! | [`auth`] | Users, roles and permissions |
@@ -45,7 +44,6 @@ mod digest;
 mod erasure;
 mod failure;
 pub mod footprint;
-mod framing;
 mod hash;
 mod history;
 pub mod journal;
@@ -75,7 +73,6 @@ pub use budget::BYTES_PER_UNIT;
 pub use budget::{CancelFlag, ReadError, WorkBudget};
 pub use comparison::COMPARED_BYTES_MAX;
 pub use descent::Ancestry;
-pub use framing::Framing;
 pub use mvcc::search::SORTED_BYTES_MAX;
 
 use crate::store::auth::Auth;

@@ -142,7 +142,7 @@ pub(crate) fn parse_time(text: &str) -> Result<UnixTime, String> {
 /// Formats a time with its age, such as `2027-03-01T14:05:00.000Z, 2m 5s ago`.
 pub fn time_and_age(time: UnixTime) -> String {
     let age = Duration::from_secs((wall_time() - time).as_secs());
-    format!("{}, {} ago", format_time(time), humantime::format_duration(age))
+    format!("{}, {} ago", format_time(time), typed::show_duration(age))
 }
 
 /// The line with which a restore shows whose data it has read, and how old that is.

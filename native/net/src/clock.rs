@@ -53,8 +53,9 @@ pub fn wall_time() -> UnixTime {
 pub fn format_time(time: UnixTime) -> String {
     /// The last microsecond of the year 9999.
     const LATEST: u64 = 253_402_300_799_999_999;
-    let time = UNIX_EPOCH + Duration::from_micros(time.0.min(LATEST));
-    humantime::format_rfc3339_millis(time).to_string()
+    let time = time::OffsetDateTime::UNIX_EPOCH + Duration::from_micros(time.0.min(LATEST));
+    let (hour, minute, second, millisecond) = time.to_hms_milli();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{millisecond:03}Z", time.date())
 }
 
 /// The CPU time that this process has used.

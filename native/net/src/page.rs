@@ -141,7 +141,7 @@ mod tests {
     const FILES: PageFiles = &[
         ("boot.js", b"plain"),
         ("boot.js.gz", b"gzipped"),
-        ("index.html", include_bytes!("../../../web/index.html")),
+        ("index.html", HTML_TAG.as_bytes()),
         ("index.html.gz", b"gzipped"),
     ];
     const PAGE: Page = Page(|| FILES);

@@ -41,7 +41,6 @@ use quota_log::QuotaLog;
 use raft_kv_consensus::{Configuration, Entry, Event, Member};
 use raft_kv_disk::error::NodeError;
 use raft_kv_disk::fatal::Fatal;
-use raft_kv_disk::files::undo;
 use raft_kv_disk::identity::Identity;
 use raft_kv_disk::log::writer::{DiskState, WriterHandle, disk_error};
 use raft_kv_disk::startup::recovery::{RecoveryError, StoredState, unsupported_error};
@@ -50,7 +49,7 @@ use raft_kv_net::clock::{Clock, wall_time};
 use raft_kv_net::password::random_bytes;
 use raft_kv_protocol::api::{AuthInfo, Secret, WatchRequest};
 use raft_kv_protocol::error::Error;
-use raft_kv_protocol::id::{Incarnation, Revision, Ticket};
+use raft_kv_protocol::id::{Incarnation, Ticket};
 use raft_kv_protocol::request::{Reply, Resources, Response};
 use raft_kv_protocol::time::Instant;
 use raft_kv_replica::lifecycle;
@@ -183,31 +182,9 @@ impl Driver {
         let inbox = self.shared.inbox.clone();
         let Some(mut state) = state else { return data_files.on_loaded(StoreFiles::default()) };
         state.is_sole_member = self.replica.raft().configuration().members.len() == 1;
-        self.replica.step(self.clock.now(), Input::Skipped(state.skipped));
         if let Err(error) = self.loader.load(state, data_files, inbox, self.fatal.clone()) {
             self.fatal.set(NodeError::cannot_start(error));
         }
-    }
-
-    /// Turns the undo history on, if the node keeps one. This precedes the load of `state`, which
-    /// must not free the changes that the journal lacks.
-    pub(crate) fn start_undo(&mut self, state: Option<&mut StoredState>) -> Result<(), NodeError> {
-        let Settings { identity, options, .. } = &*self.shared.settings;
-        let dir = &self.writer.dir;
-        let log_end = self.replica.raft().log().last_index();
-        let settings =
-            undo::settings(dir, identity, log_end, options.undo_retention, options.undo_bytes)
-                .map_err(|error| disk_error("record the undo retention in", dir.path(), &error))?;
-        if let Some(state) = state {
-            state.undo = settings;
-        }
-        match settings {
-            Some(settings) => {
-                self.replica.step(self.clock.now(), StorageInput::Undo(settings).into());
-            }
-            None => self.writer.data_files.release_undo(Revision(u64::MAX)),
-        }
-        Ok(())
     }
 
     /// Begins the transcript. An empty node that `expects_a_vote` is shown as a follower.

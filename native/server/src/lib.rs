@@ -39,6 +39,7 @@ mod api;
 mod budget;
 mod driver;
 mod embed;
+mod event_layout;
 mod inbox;
 mod life;
 mod memory;

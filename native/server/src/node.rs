@@ -18,6 +18,7 @@ mod lifecycle;
 mod load_shedding;
 mod messages;
 mod recollection;
+mod replica;
 pub(crate) mod resources;
 mod rewrite;
 mod standby;
@@ -39,30 +40,23 @@ use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use futures_util::future::OptionFuture;
 use load_shedding::Sampler;
-use raft_kv_consensus::{Configuration, Extensions, Holds, Member};
+use raft_kv_consensus::Configuration;
 use raft_kv_disk::error::NodeError;
-use raft_kv_disk::fatal::Fatal;
 use raft_kv_disk::files::node_history::Recorder;
-use raft_kv_disk::identity::{Identity, random};
-use raft_kv_disk::log::writer::{self, DiskState, OpenLog, WriterHandle};
 use raft_kv_disk::markers::Marker;
 use raft_kv_disk::quarantine;
 use raft_kv_disk::startup::permission;
-use raft_kv_disk::startup::recovery::Opened;
-use raft_kv_disk::startup::restored;
-use raft_kv_log::wal::{SEGMENT_BYTES, Wal};
 use raft_kv_net::address::{host_and_port, is_loopback};
 use raft_kv_net::clock::Clock;
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::config::{Limits, ValueLimits};
-use raft_kv_protocol::id::Incarnation;
 use raft_kv_protocol::request::Request;
 use raft_kv_protocol::telemetry::bundle::NodeSettings;
 use raft_kv_replica::lifecycle::{Decision, Event, Opening, Restart};
-use raft_kv_replica::{Config, Input, Replica, link};
 use raft_kv_store::capacity::write_bytes_max;
 use raft_kv_system::limits::{MEMORY_BYTES_DEFAULT, memory_bytes};
 use raft_kv_system::process::ProcessMemory;
+use replica::Restored;
 use resources::MemoryPlan;
 use standby::Standby;
 use std::convert::Infallible;
@@ -70,7 +64,6 @@ use std::future::pending;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::runtime;
-use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -224,20 +217,18 @@ async fn run_incarnation(
         Some(Restart::Repair) => usize::MAX,
         _ => inbox.limits().log_keep_bytes,
     });
-    let (mut replica, writer, disk_state, thread) =
-        restore(options, inbox, metrics, &control.fatal, opened, clock, record.holds)?;
-    replica.step(clock.now(), Input::Recalled(Box::new(recollection.history.clone())));
+    let start = replica::Start {
+        holds: record.holds,
+        recall: recollection.history.clone(),
+        capacity: own,
+        state: state.as_mut(),
+    };
+    let Restored { replica, writer, disk_state, thread } =
+        replica::restore(&api, &control.fatal, opened, clock, start)?;
     transport.update_links(|links, _| {
         recollection.peers.iter().for_each(|(node, process)| links.recall(*node, *process));
     });
     view.recollection.send_replace(recollection);
-    replica.step(
-        clock.now(),
-        Input::Capacity(options.id, settings.identity.incarnation, capacity_bytes),
-    );
-    replica.step(clock.now(), own.stated_capacity().into());
-    replica.step(clock.now(), Input::Quota(options.quota_bytes));
-    replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
 
     if !is_greeted {
@@ -269,7 +260,6 @@ async fn run_incarnation(
     let snapshot_lacks_space = writer.snapshot_lacks_space.clone();
     let standing = replica.standing();
     let mut driver = Driver::new(shared, fatal, replica, clock, writer, console.clone());
-    driver.start_undo(state.as_mut())?;
     let monitor = DiskMonitor { path: files, old_entries };
     tokio::spawn(monitor.run(metrics.clone(), inbox.reports()));
     tokio::spawn(capacity::follow_memory(settings.clone(), transport.clone()));
@@ -447,52 +437,4 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
         },
         ..plan.limits()
     }
-}
-
-/// A replica with its writer, and the writer's progress and thread.
-type Restored = (Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>);
-
-/// Restores the replica from the recovered state, and starts its writer thread.
-fn restore(
-    options: &NodeOptions,
-    inbox: &Inbox,
-    metrics: &Metrics,
-    fatal: &Fatal,
-    opened: Opened,
-    clock: Clock,
-    holds: Holds,
-) -> Result<Restored, NodeError> {
-    let Opened { dir, identity, durable, replayed, log, spares, .. } = opened;
-    let Identity { node, incarnation, .. } = identity;
-    let initial_members = identity.initial_members().map(|(id, address)| Member {
-        id,
-        address: address.to_owned(),
-        incarnation: Incarnation::UNKNOWN,
-    });
-    let config = Config {
-        id: node,
-        incarnation,
-        initial_members: initial_members.collect(),
-        bootstrap_delay: Some(link::Settings::new(&options.timing).redial_delay_max()),
-        expects_no_peer: bootstrap::flags(options).expects_no_peer(),
-        is_restored: restored::is_restored(&options.data_dir),
-        holds,
-        no_duplicates: true,
-        seed: random()?,
-        extensions: Extensions::default(),
-        timing: options.timing.clone(),
-        limits: inbox.limits().clone(),
-    };
-    let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
-    let mut replica = Replica::restore(config, durable, timer_start).map_err(|error| {
-        NodeError::other(format!("cannot start on {}: {error}", options.data_dir.display()))
-    })?;
-    replica.step(timer_start, Input::SupportedVersion(node, options.cluster_version_max));
-    let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
-    let current = replayed.tail.segments.last().map(|(number, _)| *number);
-    let log = OpenLog { dir, wal, found: log, current, spares };
-    let (writer, disk_state, thread) =
-        writer::start(log, metrics.fsyncs.clone(), inbox.reports(), fatal.clone())
-            .map_err(NodeError::cannot_start)?;
-    Ok((replica, writer, disk_state, thread))
 }

@@ -28,8 +28,6 @@ struct Prepared {
     durable: Durable,
     /// The state that the replica will load, unless it starts from an empty one.
     snapshot: Option<Snapshot>,
-    /// The committed entries that this state includes, although no stored snapshot does.
-    skipped: LogSize,
     storage_inputs: Vec<StorageInput>,
 }
 
@@ -74,11 +72,10 @@ impl Cluster {
             self.excuse_corrupt_journal(index, snapshot.store.revision());
         }
         let mut prepared = Prepared {
-            config: self.config_of(index),
+            config: self.config_of(index, undo),
             durable,
             snapshot,
-            skipped: LogSize::default(),
-            storage_inputs: self.opening_inputs(index, undo),
+            storage_inputs: self.opening_inputs(index),
         };
         // Only the replica can get a copy of a corrupt value that an entry compares.
         if self.options.native_fast_paths && after != Some(&Restart::Repair) {
@@ -119,11 +116,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// What a node tells its replica about its disk and about its `undo` history.
-    fn opening_inputs(&mut self, index: usize, undo: Option<UndoSettings>) -> Vec<StorageInput> {
-        let opened = undo.map(StorageInput::Undo);
+    /// What a node finds out about its disk at once.
+    fn opening_inputs(&mut self, index: usize) -> Vec<StorageInput> {
         let purged = StorageInput::PurgeComplete(self.nodes[index].disk.purged());
-        opened.into_iter().chain([purged]).chain(self.measure_disk(index)).collect()
+        [purged].into_iter().chain(self.measure_disk(index)).collect()
     }
 
     /// Opens the log for writing, counts the start, and checks what the node has recovered.
@@ -170,11 +166,16 @@ impl Cluster {
         Ok(recovered)
     }
 
-    fn config_of(&self, index: usize) -> Config {
+    fn config_of(&self, index: usize, undo: Option<UndoSettings>) -> Config {
         let node = &self.nodes[index];
         let initial_members =
             if node.disk.is_initial_member() { self.members.clone() } else { Vec::new() };
         let bootstrap_delay = self.connections.settings.redial_delay_max();
+        let mut profile = Profile::default();
+        if self.options.has_profiles {
+            let generation = if self.options.profiles_change { node.starts / 2 } else { 0 };
+            profile.name = format!("start-{generation}");
+        }
         Config {
             id: node.id,
             incarnation: node.incarnation(),
@@ -188,6 +189,15 @@ impl Cluster {
             extensions: self.options.extensions,
             timing: self.options.timing.clone(),
             limits: self.options.limits_of(node.id),
+            // These change during a run, so `report_builds` and `report_limits` give them.
+            cluster_version_max: None,
+            capacity_bytes: None,
+            disk_bytes: None,
+            quota_bytes: None,
+            profile,
+            undo,
+            recall: self.options.native_fast_paths.then(|| node.recall.clone()),
+            skipped: LogSize::default(),
         }
     }
 
@@ -198,8 +208,9 @@ impl Cluster {
         prepared: &mut Prepared,
         undo: Option<UndoSettings>,
     ) -> Result<(), ReplayError> {
-        prepared.skipped = prepared.durable.skip_committed(prepared.config.limits.log_keep_bytes);
-        let has_skipped = prepared.skipped.entries > 0;
+        let config = &mut prepared.config;
+        config.skipped = prepared.durable.skip_committed(config.limits.log_keep_bytes);
+        let has_skipped = config.skipped.entries > 0;
         let Some(meta) = prepared.durable.snapshot.as_ref().filter(|_| has_skipped) else {
             return Ok(());
         };
@@ -221,7 +232,7 @@ impl Cluster {
 
     /// Creates the replica, gives it the inputs of a start, and lets it take its first step.
     fn restore_replica(&mut self, index: usize, prepared: Prepared) -> Check {
-        let Prepared { config, durable, snapshot, skipped, storage_inputs } = prepared;
+        let Prepared { config, durable, snapshot, storage_inputs } = prepared;
         let node = &mut self.nodes[index];
         let is_checked = self.violation.is_none();
         if is_checked && let Some(Snapshot { meta, store }) = &snapshot {
@@ -235,16 +246,7 @@ impl Cluster {
         };
         let mut replica = Replica::restore(config, durable, silent_since)
             .map_err(|error| cannot_load(node.id, error))?;
-        replica.step(silent_since, Input::Skipped(skipped));
-        if self.options.native_fast_paths {
-            replica.step(silent_since, Input::Recalled(Box::new(node.recall.clone())));
-        }
         storage_inputs.into_iter().for_each(|input| replica.step(silent_since, Input::from(input)));
-        if self.options.has_profiles {
-            let generation = if self.options.profiles_change { node.starts / 2 } else { 0 };
-            let name = format!("start-{generation}");
-            replica.step(silent_since, Input::Profile(Profile { name, client_urls: Vec::new() }));
-        }
         let started =
             TraceEvent::Started { term: replica.raft().term(), last: replica.raft().log().last() };
         self.trace.record(self.now, Some(Endpoint::Node(node.id)), started);

@@ -214,13 +214,13 @@ impl Machine {
         let config = Config {
             holds: markers.record.holds,
             bootstrap_delay: Some(Duration::from_millis(100)),
+            cluster_version_max: Some(CLUSTER_VERSION_MAX),
+            recall: Some(directory.recall.clone()),
             ..Config::new(flags.node, incarnation, numbered(addresses), seed)
         };
         let (mut replica, snapshot) = directory.read(config, now);
         let found = directory.disk.read().expect("the disk is intact");
         directory.disk.open(now, found, &mut Sometimes::default());
-        replica.step(now, Input::Recalled(Box::new(directory.recall.clone())));
-        replica.step(now, Input::SupportedVersion(flags.node, CLUSTER_VERSION_MAX));
         if let Some(snapshot) = snapshot {
             replica.step(now, Input::SnapshotLoaded(Box::new(snapshot)));
         }

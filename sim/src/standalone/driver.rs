@@ -9,17 +9,16 @@ use crate::sometimes::{Point, Sometimes};
 use crate::undo::UndoDisk;
 use crate::workload::access::login_setup;
 use crate::workload::fuzz_client::FuzzClient;
-use raft_kv_consensus::{Configuration, Durable, Extensions, HardState, Member};
+use raft_kv_consensus::{Configuration, Durable, HardState, Member};
 use raft_kv_log::wal::snapshot::Decoder;
 use raft_kv_log::wal::{Snapshot, snapshot};
 use raft_kv_protocol::api::{CLUSTER_VERSION_MAX, Caller, WatchRequest};
-use raft_kv_protocol::config::Timing;
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Incarnation, NodeId, Ticket};
 use raft_kv_protocol::request::{Reply, Request};
 use raft_kv_protocol::time::{Instant, UnixTime};
 use raft_kv_replica::in_memory::{self, Storage};
-use raft_kv_replica::storage::{DiskCapacity, StorageInput};
+use raft_kv_replica::storage::StorageInput;
 use raft_kv_replica::{Config, Input, Replica};
 use raft_kv_store::Store;
 use raft_kv_store::fair::Flow;
@@ -41,9 +40,6 @@ pub(super) struct Driver<'a> {
     config: Config,
     undo: UndoDisk,
     driver: in_memory::Driver<ValueFiles>,
-    capacity_bytes: u64,
-    quota_bytes: Option<u64>,
-    cluster_version_max: u32,
     last_reply: Option<Reply>,
     needs_token_key: bool,
     trace: &'a mut dyn FnMut(fmt::Arguments<'_>),
@@ -58,25 +54,20 @@ impl<'a> Driver<'a> {
         trace: &'a mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Self {
         let incarnation = Incarnation(1);
-        let config = Config {
-            bootstrap_delay: None,
-            expects_no_peer: false,
-            is_restored: false,
-            holds: Default::default(),
-            id: NODE,
-            incarnation,
-            initial_members: vec![Member { id: NODE, address: "node:1".to_owned(), incarnation }],
-            no_duplicates: true,
-            seed: random.below(u64::MAX),
-            extensions: Extensions::default(),
-            timing: Timing::default(),
-            limits: limits::standalone(random, options.bulk_keys > 0),
-        };
+        let members = vec![Member { id: NODE, address: "node:1".to_owned(), incarnation }];
+        let mut config = Config::new(NODE, incarnation, members, random.below(u64::MAX));
+        config.limits = limits::standalone(random, options.bulk_keys > 0);
         let mut checker =
             Checker::new(Configuration::initial(&config.initial_members), config.limits.clone());
         checker.on_wipe(NODE, incarnation);
         checker.set_clock_skew(Some(0));
         let tight = random.pick(&[300, 1_000]) * u64::from(options.bulk_keys.max(15));
+        let memory_bytes = if random.chance(300_000) { tight } else { ROOMY_BYTES };
+        config.capacity_bytes = Some(memory_bytes);
+        config.disk_bytes = Some(memory_bytes + memory_bytes / 8);
+        config.quota_bytes = random.chance(150_000).then_some(tight / 8);
+        let version = if random.chance(150_000) { OLD_BUILD_VERSION } else { CLUSTER_VERSION_MAX };
+        config.cluster_version_max = Some(version);
         Self {
             replica: Replica::restore(config.clone(), Durable::default(), Instant(0))
                 .expect("the drawn limits are possible"),
@@ -88,13 +79,6 @@ impl<'a> Driver<'a> {
             undo: UndoDisk::new(config.seed, incarnation),
             driver: in_memory::Driver::default(),
             config,
-            capacity_bytes: if random.chance(300_000) { tight } else { ROOMY_BYTES },
-            quota_bytes: random.chance(150_000).then_some(tight / 8),
-            cluster_version_max: if random.chance(150_000) {
-                OLD_BUILD_VERSION
-            } else {
-                CLUSTER_VERSION_MAX
-            },
             last_reply: None,
             needs_token_key: true,
             trace,
@@ -113,19 +97,12 @@ impl<'a> Driver<'a> {
         self.checker.on_blackout();
         self.checker.on_restore(NODE, &durable);
         self.checker.on_start(NODE, &durable)?;
+        let applied = durable.snapshot.as_ref().map(|meta| meta.last.index).unwrap_or_default();
+        self.config.undo = self.undo.open(applied);
         self.replica =
             Replica::restore(self.config.clone(), durable, self.now).map_err(|error| {
                 CheckFailure { property: Property::Recovery, facts: error.to_string() }
             })?;
-        self.replica.step(self.now, Input::SupportedVersion(NODE, self.cluster_version_max));
-        if let Some(settings) = self.undo.open(self.replica.applied_index()) {
-            self.replica.step(self.now, StorageInput::Undo(settings).into());
-        }
-        let memory_bytes = self.capacity_bytes;
-        let size = memory_bytes + memory_bytes / 8;
-        self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, memory_bytes));
-        self.replica.step(self.now, StorageInput::Capacity(Some(DiskCapacity::of(size))).into());
-        self.replica.step(self.now, Input::Quota(self.quota_bytes));
         if let Some(snapshot) = snapshot {
             self.replica.step(self.now, Input::SnapshotLoaded(Box::new(snapshot)));
         }
@@ -177,7 +154,7 @@ impl<'a> Driver<'a> {
 
     /// Raises the cluster version to the highest, which must succeed.
     pub(super) fn upgrade(&mut self) -> Check {
-        self.cluster_version_max = CLUSTER_VERSION_MAX;
+        self.config.cluster_version_max = Some(CLUSTER_VERSION_MAX);
         self.replica.step(self.now, Input::SupportedVersion(NODE, CLUSTER_VERSION_MAX));
         let reply = self.call(Request::Finalize { version: CLUSTER_VERSION_MAX })?;
         ensure(reply.is_some(), Property::Liveness, || "an upgrade cannot be finalized".to_owned())

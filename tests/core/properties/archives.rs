@@ -1,8 +1,8 @@
 //! A segment of an archive is decoded in bounded memory. One that decodes also round-trips, and is
 //! replayed up to any moment without a panic.
 
+use super::commands;
 use super::commands::{command, time};
-use super::snapshots;
 use crate::edit::{edit, rest};
 use crate::heap::peak_of;
 use crate::samples;
@@ -26,7 +26,7 @@ pub(crate) fn check(bytes: &[u8]) {
         1 => Some(Moment::Revision(Revision(tape.below(32) as u64))),
         _ => Some(Moment::Time(UnixTime(*tape.pick(&[0, 1, u64::MAX])))),
     };
-    let backup = Snapshot { meta: samples::meta(), store: snapshots::store(&mut tape) };
+    let backup = Snapshot { meta: samples::meta(), store: commands::store(&mut tape) };
     let encoded = if tape.below(16) == 0 { rest(&mut tape) } else { mutated_segment(&mut tape) };
 
     let (segment, peak) = peak_of(|| decode_segment(&encoded));

@@ -226,3 +226,16 @@ fn lease(tape: &mut Tape) -> LeaseId {
 fn revision(tape: &mut Tape) -> Revision {
     Revision(tape.below(10) as u64)
 }
+
+/// A store after a few commands.
+pub(crate) fn store(tape: &mut Tape) -> Store {
+    let mut store = Store::default();
+    for index in (1..1 + tape.below(16) as u64).map(Index) {
+        let command = command(tape);
+        if command.write.validate().is_ok() {
+            // Errors are fine: sessions cache them too.
+            let _ = store.apply(index, time(index), &command);
+        }
+    }
+    store
+}

@@ -1,15 +1,14 @@
 //! Any input to the snapshot decoder is handled in bounded memory, and any snapshot that decodes
 //! also round-trips. A mutation without a matching checksum is rejected.
 
-use super::commands::{command, time};
+use super::commands::store;
 use crate::edit::{edit, rest};
 use crate::heap::peak_of;
 use crate::samples;
 use crate::tape::Tape;
 use raft_kv_log::wal::Snapshot;
 use raft_kv_log::wal::snapshot::{decode, encode};
-use raft_kv_protocol::id::{Index, Revision};
-use raft_kv_store::Store;
+use raft_kv_protocol::id::Revision;
 
 /// The memory the decoder may use per input byte. A map entry is large in memory but can be encoded
 /// in a few bytes.
@@ -63,17 +62,4 @@ fn read(bytes: &[u8]) -> Option<Snapshot> {
 fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
     bytes
-}
-
-/// A store after a few commands.
-pub(crate) fn store(tape: &mut Tape) -> Store {
-    let mut store = Store::default();
-    for index in (1..1 + tape.below(16) as u64).map(Index) {
-        let command = command(tape);
-        if command.write.validate().is_ok() {
-            // Errors are fine: sessions cache them too.
-            let _ = store.apply(index, time(index), &command);
-        }
-    }
-    store
 }

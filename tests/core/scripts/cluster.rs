@@ -162,18 +162,21 @@ impl Cluster {
     /// Makes the nodes compare their histories, as real nodes do.
     pub(crate) fn enable_testimonies(&mut self) -> Result<(), String> {
         self.versions = Some(BTreeMap::new());
+        self.template.recall = Some(Default::default());
+        for node in self.testbed.nodes.values_mut() {
+            node.config.recall = Some(Default::default());
+            node.start(self.testbed.now);
+        }
         let ids = Vec::from_iter(self.testbed.nodes.keys().copied());
         ids.into_iter().try_for_each(|id| self.introduce(id))
     }
 
-    /// Gives a new process what it recalls, and a link to each running node that it can reach.
+    /// Gives a new process a link to each running node that it can reach.
     fn introduce(&mut self, id: NodeId) -> Result<(), String> {
         let Some(versions) = self.versions.clone() else { return Ok(()) };
         let version_of = |node| {
             Input::SupportedVersion(node, *versions.get(&node).unwrap_or(&CLUSTER_VERSION_MAX))
         };
-        let recall = Box::new(self.node(id)?.driver.recall.clone());
-        self.step(id, Input::Recalled(recall))?;
         self.step(id, version_of(id))?;
         let running = self.testbed.replicas().map(|replica| replica.raft().id());
         for peer in Vec::from_iter(running.filter(|peer| *peer != id)) {

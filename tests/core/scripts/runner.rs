@@ -3,7 +3,7 @@
 use crate::scripts::args::{Args, duration, parse};
 use crate::scripts::cluster::Cluster;
 use crate::scripts::show;
-use raft_kv_consensus::{Entry, Extensions, HardState, Hold, Payload, Profile};
+use raft_kv_consensus::{Entry, Extensions, HardState, Hold, Payload};
 use raft_kv_log::wal::DiskWrite;
 use raft_kv_protocol::api::Caller;
 use raft_kv_protocol::config::{Limits, Timing};
@@ -103,10 +103,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "watch" | "progress" | "acknowledge" => watch(cluster, name, &mut args)?,
             "name" => {
                 let (id, name) = (args.node()?, args.word("a name")?.to_owned());
-                let now = cluster.testbed.now;
-                cluster
-                    .replica(id)?
-                    .step(now, Input::Profile(Profile { name, client_urls: Vec::new() }));
+                cluster.node(id)?.config.profile.name = name;
             }
             "quota" => {
                 let (id, bytes) = (args.node()?, args.named("bytes")?);

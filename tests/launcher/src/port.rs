@@ -1,6 +1,8 @@
 //! Ports that no concurrent test or benchmark uses.
 
-use std::net::{TcpListener, UdpSocket};
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::net::{AddressFamily, SocketType, bind, socket, sockopt};
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 /// A TCP port reserved for a node.
@@ -20,7 +22,7 @@ impl Port {
         for _ in 0..20_000 {
             let number = 10_000 + NEXT.fetch_add(1, Ordering::Relaxed) % 20_000;
             let Ok(claim) = UdpSocket::bind(("127.0.0.1", number)) else { continue };
-            if TcpListener::bind(("127.0.0.1", number)).is_ok() {
+            if is_free(number) {
                 return Self { number, _claim: claim };
             }
         }
@@ -35,4 +37,18 @@ impl Port {
     pub fn address(&self) -> String {
         format!("localhost:{}", self.number)
     }
+}
+
+/// Whether a node could listen on this port.
+///
+/// The probe itself must not listen. A process that another thread is starting has a copy of every
+/// descriptor until it executes its program, so the port could still be in use after the probe.
+fn is_free(number: u16) -> bool {
+    let probe = || {
+        let socket = socket(AddressFamily::INET, SocketType::STREAM, None)?;
+        fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+        bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, number))
+    };
+    probe().is_ok()
 }

@@ -1,7 +1,7 @@
 //! A corrupt database of etcd is read in bounded memory. If it is accepted, its store survives both
 //! backup formats. Any store keeps its content in etcd's format.
 
-use super::snapshots;
+use super::commands;
 use crate::heap::peak_of;
 use crate::samples;
 use crate::tape::Tape;
@@ -26,7 +26,7 @@ const BYTES_MAX: usize = 1 << 20;
 pub(crate) fn check(bytes: &[u8]) {
     let mut tape = Tape::new(bytes);
     let mut file = if tape.below(4) == 0 {
-        let snapshot = Snapshot { meta: samples::meta(), store: snapshots::store(&mut tape) };
+        let snapshot = Snapshot { meta: samples::meta(), store: commands::store(&mut tape) };
         round_trip(&Backup::new(Source::Cluster, ClusterId(1), snapshot), Format::Etcd)
     } else {
         REAL.to_vec()

@@ -36,7 +36,7 @@ pub(crate) fn check(bytes: &[u8]) {
     assert!(size(read) == shown && read.abs_diff(bytes) <= bytes / 19, "{bytes} as {shown}");
 
     let duration = Duration::from_nanos(number(tape, 64));
-    for shown in [humantime::format_duration(duration).to_string(), format!("{duration:?}")] {
+    for shown in [typed::show_duration(duration), format!("{duration:?}")] {
         assert_eq!(typed::duration(&shown), Ok(duration), "{shown}");
     }
 

@@ -116,6 +116,9 @@ impl<S: Durability> Node<S> {
     pub fn start(&mut self, now: Instant) {
         self.driver.crash();
         self.driver.storage.open(&self.config);
+        if let Some(recall) = &mut self.config.recall {
+            recall.clone_from(&self.driver.recall);
+        }
         let replica = Replica::restore(self.config.clone(), self.driver.storage.recover(), now);
         self.replica = Some(replica.expect("the settings and the disk are valid"));
     }

@@ -7,6 +7,7 @@ use crate::outcome::{Outcome, Symptom, file_name};
 use crate::plan::Plan;
 use crate::search::{Search, cores};
 use crate::shrink::shrink;
+use jiff::fmt::friendly::SpanPrinter;
 use raft_kv_check::cli::exit_code;
 use raft_kv_check::{ParseError, Verdict};
 use serde_json::{Value, json};
@@ -74,7 +75,7 @@ fn hunt(options: &Options) -> Result<Hunt, String> {
             (Search { seeds: 1, remarked_seeds, gap, ..Search::default() }, Some(outcome))
         }
         None => {
-            let duration = humantime::format_duration(options.duration);
+            let duration = SpanPrinter::new().unsigned_duration_to_string(&options.duration);
             if !lab.gaps.is_empty() {
                 eprintln!(
                     "Some rules are left out. The report says which, at once with `--seed 1`."

@@ -1,5 +1,6 @@
 //! The command line of `raft-check hunt`.
 
+use jiff::{Span, SpanRelativeTo};
 use raft_kv_check::cli::rule_id;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -64,7 +65,7 @@ impl Options {
             match flag {
                 "--go" => dir = Some(PathBuf::from(&value)),
                 "--for" => {
-                    let parsed = humantime::parse_duration(&text).ok().filter(|it| !it.is_zero());
+                    let parsed = parse_duration(&text).filter(|it| !it.is_zero());
                     duration = Some(parsed.ok_or_else(|| wrong("a duration such as 90s or 10m"))?);
                 }
                 "--seed" => seed = Some(text.parse().map_err(|_| wrong("a whole number"))?),
@@ -90,6 +91,11 @@ impl Options {
         let dir = dir.ok_or("expected --go and the directory that has raft.go")?;
         Ok(Self { dir, duration: duration.unwrap_or(Duration::from_mins(1)), seed, names, allowed })
     }
+}
+
+fn parse_duration(text: &str) -> Option<Duration> {
+    let span: Span = text.parse().ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

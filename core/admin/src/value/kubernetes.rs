@@ -5,7 +5,7 @@ use super::{Line, secret};
 use crate::escape;
 use crate::kubernetes::Envelope;
 use crate::protobuf::{Content, Fields};
-use std::time::{Duration, UNIX_EPOCH};
+use jiff::Timestamp;
 
 /// Deeper messages are shown as bytes, which bounds the recursion.
 const DEPTH_MAX: usize = 24;
@@ -15,9 +15,6 @@ const LINES_MAX: usize = 50_000;
 
 /// How much of a binary field is shown.
 const BINARY_BYTES_MAX: usize = 256;
-
-/// The last second that RFC 3339 can express.
-const SECONDS_MAX: u64 = 253_402_300_799;
 
 /// The type of a field that the schema does not list.
 const UNKNOWN: &str = "*";
@@ -187,10 +184,8 @@ fn is_word(bytes: &[u8]) -> bool {
 }
 
 fn format_time(seconds: u64, nanos: u64) -> String {
-    let time = UNIX_EPOCH + Duration::new(seconds.min(SECONDS_MAX), (nanos % 1_000_000_000) as u32);
-    if nanos == 0 {
-        humantime::format_rfc3339_seconds(time).to_string()
-    } else {
-        humantime::format_rfc3339_micros(time).to_string()
-    }
+    let nanos_in_second = (nanos % 1_000_000_000) as i32;
+    let time = Timestamp::new(seconds.try_into().unwrap_or(i64::MAX), nanos_in_second);
+    let time = time.unwrap_or(Timestamp::MAX);
+    if nanos == 0 { format!("{time:.0}") } else { format!("{time:.6}") }
 }

@@ -33,7 +33,6 @@ impl Replica {
                 self.on_new_files();
             }
             Some(Consequence::Corruption(file)) => self.on_corruption(file),
-            Some(Consequence::Undo) => self.start_undo(),
             None => {}
         }
         if let Some(disk) = self.storage.disk_capacity() {
@@ -81,7 +80,8 @@ impl Replica {
 impl Replica {
     /// Applies the node's settings to a store that it has created or loaded.
     pub(super) fn start_undo(&mut self) {
-        let settings = self.storage.undo.settings();
+        let settings = self.state.config.undo;
+        self.storage.undo.set_settings(settings);
         self.state.store.keep_undo(settings.map(|undo| undo.retention));
         self.state.store.plan_undo_size(settings.and_then(|undo| undo.bytes_max));
         self.on_undo_removed(Removal::Gap);

@@ -18,6 +18,7 @@ mod values;
 
 use super::*;
 use crate::storage::{StorageInput, StorageTask};
+use crate::{Availability, JobKind, ReadView, Stop, Viewed};
 use raft_kv_consensus::{Entry, HardState, Member, Payload};
 use raft_kv_log::wal::Snapshot;
 use raft_kv_protocol::api::{AuthChange, Caller, Command, Condition, Read, WatchRequest, Write};

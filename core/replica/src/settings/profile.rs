@@ -8,19 +8,14 @@ use raft_kv_consensus::Profile;
 use raft_kv_protocol::id::Index;
 use raft_kv_protocol::time::Instant;
 
-/// This node's profile, and the progress of publishing it.
+/// The progress of publishing this node's profile.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Publisher {
-    profile: Profile,
     /// The commit index at the last attempt, and when to try again even if that stays the same.
     attempted: (Index, Instant),
 }
 
 impl Publisher {
-    pub(crate) fn set(&mut self, profile: Profile) {
-        self.profile = profile;
-    }
-
     /// The profile to pass to the leader now, if any.
     pub(crate) fn poll(&mut self, state: &State) -> Option<Profile> {
         let State { config, raft, now, .. } = state;
@@ -28,12 +23,12 @@ impl Publisher {
         let commit = raft.commit_index();
         // A commit may have ended the change that made the leader ignore the last attempt.
         let is_due = (commit != self.attempted.0 || *now >= self.attempted.1)
-            && !configuration.has_profile(config.id, &self.profile)
+            && !configuration.has_profile(config.id, &config.profile)
             && configuration.incarnation_of(config.id) == config.incarnation
             && raft.leader().is_some();
         is_due.then(|| {
             self.attempted = (commit, *now + config.timing.heartbeat_interval);
-            self.profile.clone()
+            config.profile.clone()
         })
     }
 }

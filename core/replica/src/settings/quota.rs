@@ -66,7 +66,6 @@ pub(crate) struct Quotas {
     /// If this node's memory has changed, when it has last told the members.
     memory_sent_at: Option<Instant>,
     refused: Option<(Limit, u64)>,
-    own_quota: Option<u64>,
     /// Since when this node has led a quorum whose disks are exhausted.
     exhausted_at: Option<Instant>,
 }
@@ -126,10 +125,6 @@ impl Quotas {
         (report.incarnation, report.bytes) = (incarnation, bytes);
     }
 
-    pub(crate) fn set_own_quota(&mut self, bytes: Option<u64>) {
-        self.own_quota = bytes;
-    }
-
     /// Records what this node's disk can hold.
     pub(crate) fn record_own_disk(&mut self, state: &State, disk: DiskCapacity) {
         let Some(own) = self.reports.get_mut(&state.config.id) else { return };
@@ -185,7 +180,7 @@ impl Quotas {
     pub(crate) fn poll_reports(&mut self, state: &State) -> [Option<QuotaMessage>; 2] {
         let disk = self.reports.get(&state.config.id).and_then(Report::last_disk);
         // Comparing with the store's quota would not do: a node that lags has an outdated one.
-        let quota = (!self.reports.is_empty()).then_some(self.own_quota);
+        let quota = (!self.reports.is_empty()).then_some(state.config.quota_bytes);
         let reports = [disk.map(QuotaMessage::Disk), quota.map(QuotaMessage::Quota)];
         let term = state.raft.term();
         let now = state.now;
@@ -345,7 +340,7 @@ impl Quotas {
 
     fn smallest_quota(&self, state: &State) -> Option<u64> {
         let quota_of = |voter| match self.reports.get(&voter).and_then(|report| report.quota) {
-            _ if voter == state.config.id => self.own_quota,
+            _ if voter == state.config.id => state.config.quota_bytes,
             Some(report) if report.term == state.raft.term() && state.now < report.valid_until => {
                 report.bytes
             }

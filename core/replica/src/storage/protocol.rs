@@ -4,7 +4,7 @@ use crate::storage::clones::CloneHolder;
 use crate::storage::measurement::{DiskCapacity, DiskSpace};
 use raft_kv_protocol::id::{Index, Revision};
 use raft_kv_store::journal::StoreFiles;
-use raft_kv_store::journal::undo::{Removal, UndoSettings};
+use raft_kv_store::journal::undo::Removal;
 use raft_kv_store::values::CorruptFile;
 
 /// Work on the disk. The driver executes the tasks in order, after the writes of the log that it
@@ -74,9 +74,6 @@ pub enum StorageInput {
     OldestRead(Option<u64>),
     /// The driver could not read a value from a clone of the store, as for a backup.
     Corruption(CorruptFile),
-    /// How to keep the undo history, reported before any other input. Without this, the node keeps
-    /// none.
-    Undo(UndoSettings),
     /// The files of the checkpoint are durable, and the driver has dropped its snapshot.
     CheckpointPrepared,
     /// A restart would load the checkpoint. A simple driver may store a checkpoint as part of its

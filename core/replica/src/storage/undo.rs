@@ -36,8 +36,8 @@ impl Undo {
         self.peak_bytes
     }
 
-    pub(super) fn set_settings(&mut self, settings: UndoSettings) {
-        self.settings = Some(settings);
+    pub(crate) fn set_settings(&mut self, settings: Option<UndoSettings>) {
+        self.settings = settings;
     }
 
     /// Has the sizes measured again. Files can go without a change of the oldest revision.

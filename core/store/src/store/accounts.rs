@@ -1,7 +1,7 @@
 //! How replies and watch events get their [share](crate::fair) of the memory.
 
 use crate::fair::{Demand, Flow};
-use crate::store::framing::Framing;
+use raft_kv_protocol::api::KeyChange;
 use raft_kv_protocol::id::Ticket;
 
 /// The driver's accounts of its clients. The methods must not block.
@@ -10,10 +10,13 @@ pub trait Accounts {
     /// `false` if there is no room.
     fn reserve(&mut self, demand: Demand) -> bool;
 
-    /// How `stream` encodes a message that has a whole revision. With the exact length, a driver
-    /// can begin to send that message before it has all the pieces.
-    fn framing(&self, _stream: Ticket) -> Framing {
-        Framing::Plain
+    /// The bytes that `change` takes in a message of `stream`. With the exact length of a whole
+    /// revision, a driver can begin to send it before it has all the pieces.
+    ///
+    /// A cold value is empty in `change`. `cold_bytes` has the length of the new value and of the
+    /// previous one if they are cold, and otherwise 0.
+    fn change_bytes(&self, _stream: Ticket, change: &KeyChange, cold_bytes: [usize; 2]) -> usize {
+        change.size() + cold_bytes[0] + cold_bytes[1]
     }
 
     /// Releases the latest reservation of a watch `stream`, whose response will never be sent.

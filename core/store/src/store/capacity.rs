@@ -107,6 +107,7 @@ impl Store {
     }
 
     /// Whether the store has reached any of its limits.
+    #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         self.bounds().any(|bound| self.check_space(bound).is_err()) || self.check_quota().is_err()
     }

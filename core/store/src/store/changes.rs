@@ -99,6 +99,7 @@ impl Store {
     ///
     /// Either end is older than the undo history or in the future, the budget is too small, or a
     /// file is corrupt.
+    #[doc(hidden)]
     pub fn changes(
         &self,
         query: &ChangeQuery,

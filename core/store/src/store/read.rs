@@ -21,6 +21,7 @@ const PACKED_KEYS: usize = 64;
 
 impl Store {
     /// Reads a range of keys.
+    #[doc(hidden)]
     pub fn read_range(
         &self,
         range: &Range,
@@ -81,6 +82,7 @@ impl Store {
     }
 
     /// Reads a page of the versions of a key.
+    #[doc(hidden)]
     pub fn history(
         &self,
         key: &[u8],

@@ -41,6 +41,7 @@ impl Store {
     /// # Errors
     ///
     /// The number of a file whose count is wrong.
+    #[doc(hidden)]
     pub fn audit_value_files(&self) -> Result<u64, u64> {
         self.values.audit(self.mvcc.current_references())
     }

@@ -268,6 +268,7 @@ impl Store {
     }
 
     /// Evaluates a read-only transaction at the current revision.
+    #[doc(hidden)]
     pub fn read_txn(&self, txn: &Txn, budget: &mut WorkBudget) -> Result<TxnResult, ReadError> {
         let mut plan = Plan::default();
         self.charge_txn(txn, budget)?;

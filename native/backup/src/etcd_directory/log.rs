@@ -5,7 +5,6 @@
 //! lengths of a [`Record`] and of its padding, and then those two. Each record has the CRC-32C of
 //! the data of all records so far.
 
-use crc_fast::{CrcAlgorithm, Digest};
 use prost::Message;
 use std::collections::BTreeSet;
 use std::io::{self, BufRead};
@@ -259,9 +258,7 @@ fn is_bookkeeping(data: &[u8]) -> bool {
 }
 
 fn crc32c(previous: u32, data: &[u8]) -> u32 {
-    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, (!previous).into());
-    digest.update(data);
-    digest.finalize() as u32
+    crc32c::crc32c_append(previous, data)
 }
 
 fn parse<M: Message + Default>(bytes: &[u8]) -> io::Result<M> {

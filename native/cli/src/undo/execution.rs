@@ -107,7 +107,7 @@ impl<'a> Execution<'a> {
         let mut outcome = self.plan.outcome.clone();
         let delay = Duration::from_millis(self.plan.header.reread_after_ms.into());
         if !delay.is_zero() && outcome.put_back + outcome.deleted > 0 {
-            let delay_text = humantime::format_duration(delay);
+            let delay_text = raft_kv_admin::typed::show_duration(delay);
             self.run.output.info(&format!("Waiting {delay_text} to see what Kubernetes does"));
             sleep(delay).await;
         }

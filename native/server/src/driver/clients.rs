@@ -2,16 +2,17 @@
 
 use super::Shared;
 use crate::budget::{Account, Charge, MemoryBudget};
+use crate::event_layout::{event_length, field_length};
 use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink, is_awaited};
 use crate::metrics::requests::RequestKind;
 use hashbrown::HashMap;
-use raft_kv_protocol::api::{Caller, Read, WatchEvent, WatchResponse, Write};
+use raft_kv_protocol::api::{Caller, KeyChange, Read, WatchEvent, WatchResponse, Write};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::Ticket;
 use raft_kv_protocol::request::{Request, Response};
 use raft_kv_replica::{Checked, Input, Written};
+use raft_kv_store::Accounts;
 use raft_kv_store::fair::{Demand, Flow, Holder, Purpose, share_max};
-use raft_kv_store::{Accounts, Framing};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -250,10 +251,10 @@ impl Accounts for Clients {
         }
     }
 
-    fn framing(&self, stream: Ticket) -> Framing {
+    fn change_bytes(&self, stream: Ticket, change: &KeyChange, cold_bytes: [usize; 2]) -> usize {
         let is_json =
             self.streams.get(&stream).is_some_and(|open| open.sink.format == Format::Gateway);
-        Framing::Tagged { change_bytes: if is_json { FIELD_NAME_BYTES } else { 0 } }
+        field_length(event_length(change, cold_bytes)) + if is_json { FIELD_NAME_BYTES } else { 0 }
     }
 
     fn discard(&mut self, stream: Ticket) {

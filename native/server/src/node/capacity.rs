@@ -10,7 +10,7 @@ use raft_kv_disk::files::layout;
 use raft_kv_disk::log::old_entries::OldEntries;
 use raft_kv_disk::reports::Reports;
 use raft_kv_disk::space::{DiskMeter, measure_disks};
-use raft_kv_replica::storage::{DiskCapacity, StorageInput};
+use raft_kv_replica::storage::StorageInput;
 use raft_kv_system::limits::memory_bytes;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,9 +55,9 @@ impl Own {
         }
     }
 
-    /// What to tell the replica about the disk, in addition to the measurements.
-    pub(super) fn stated_capacity(self) -> StorageInput {
-        StorageInput::Capacity((!self.is_measured).then_some(DiskCapacity::of(self.disk_bytes)))
+    /// The disk's capacity, unless that follows from measurements.
+    pub(super) fn stated_disk_bytes(self) -> Option<u64> {
+        if self.is_measured { None } else { Some(self.disk_bytes) }
     }
 }
 

@@ -56,10 +56,10 @@ fn start(id: u64, incarnation: u64, size: u64, now: Instant) -> Replica {
     let config = Config {
         timing: Timing { state_check_interval: Some(INTERVAL), ..Timing::default() },
         limits: Limits { snapshot_log_entries: 8, log_keep_entries: 0, ..Limits::default() },
+        recall: Some(Default::default()),
         ..Config::new(NodeId(id), Incarnation(incarnation), members, incarnation)
     };
     let mut node = Replica::restore(config, Durable::default(), now).unwrap();
-    node.step(now, Input::Recalled(Box::default()));
     for id in 1..=size {
         node.step(now, Input::SupportedVersion(NodeId(id), CLUSTER_VERSION_MAX));
     }

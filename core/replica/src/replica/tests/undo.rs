@@ -32,7 +32,7 @@ impl Node {
             since: Index(0),
             incarnation,
         };
-        node.step(StorageInput::Undo(settings));
+        node.keep_undo(settings);
         node
     }
 
@@ -45,6 +45,11 @@ impl Node {
         node.wait(Duration::from_secs(5));
         assert_eq!(node.replica.store().memory_limit(), Some(4_000));
         node
+    }
+
+    fn keep_undo(&mut self, settings: UndoSettings) {
+        self.replica.state.config.undo = Some(settings);
+        self.replica.start_undo();
     }
 
     fn step(&mut self, input: impl Into<Input>) {
@@ -193,7 +198,7 @@ fn no_jump_of_the_wall_clock_expires_a_change_or_is_believed_at_once() {
     const MONTH: u64 = 30 * 86_400_000_000;
     let (mut node, _) = node_with_history();
     let settings = node.replica.undo_settings().unwrap();
-    node.step(StorageInput::Undo(UndoSettings { retention: Duration::from_hours(1), ..settings }));
+    node.keep_undo(UndoSettings { retention: Duration::from_hours(1), ..settings });
     node.step(Input::SupportedVersion(NodeId(1), UNDO_VERSION));
     node.wait(Duration::from_secs(1));
     let mut write_with = |seconds, error: u64| {
@@ -229,7 +234,7 @@ fn history_stays_within_the_quota_unless_it_has_a_size_of_its_own() {
     for (bytes_max, oldest) in [(None, 2), (Some(1 << 20), 1), (Some(1), 4)] {
         let (mut node, bytes) = node_with_history();
         let settings = node.replica.undo_settings().unwrap();
-        node.step(StorageInput::Undo(UndoSettings { bytes_max, ..settings }));
+        node.keep_undo(UndoSettings { bytes_max, ..settings });
         node.step(Input::Quota(Some(bytes - 1)));
         node.wait(Duration::from_secs(1));
         assert_eq!(node.oldest(), oldest, "with a size of {bytes_max:?}");

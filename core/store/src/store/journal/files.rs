@@ -255,6 +255,7 @@ impl Store {
 
     /// Whether the undo history would have to read a file that is known to be corrupt. That is a
     /// bug, for which the simulator looks.
+    #[doc(hidden)]
     pub fn relies_on_corrupt_file(&self) -> bool {
         let mut files =
             self.journal.files.undo_changes(self.own_oldest_revision(), self.mvcc.floor());

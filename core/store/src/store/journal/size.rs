@@ -96,6 +96,7 @@ impl Store {
     }
 
     /// About how many bytes the next checkpoint cannot avoid writing.
+    #[doc(hidden)]
     pub fn checkpoint_bytes(&self) -> u64 {
         self.compression().journal.of(self.checkpoint_key_bytes()) + self.values.dirty_bytes()
     }

@@ -94,6 +94,7 @@ impl Store {
     }
 
     /// The same revision without the backfill.
+    #[doc(hidden)]
     pub fn own_oldest_revision(&self) -> Revision {
         let compacted = self.compact_revision();
         // The first revision has no changes.

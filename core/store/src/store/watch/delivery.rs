@@ -3,7 +3,6 @@
 use crate::fair::{Demand, Holder};
 use crate::store::Store;
 use crate::store::accounts::Accounts;
-use crate::store::framing::Framing;
 use crate::store::version::Position;
 use crate::store::watch::draft::Draft;
 use crate::store::watch::index::check_work;
@@ -49,12 +48,12 @@ impl Stream {
         mut bytes: usize,
         store: &Store,
         limits: &Limits,
-        framing: Framing,
+        length_of: impl Fn(&Draft) -> usize,
     ) {
         let end = Position::after(from.revision);
         let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
         let (next, work) = watcher.find_changes(store, from..end, limits, |_, change| {
-            bytes = bytes.saturating_add(framing.length(&change.change, change.cold_bytes()));
+            bytes = bytes.saturating_add(length_of(&change));
             end
         });
         self.turn_work = FIXED_WORK + work;
@@ -110,7 +109,9 @@ impl Stream {
         out: &mut Responses,
     ) -> Option<Position> {
         if let Some(LargeRevision::Measuring { next, bytes }) = self.large {
-            self.measure(next, bytes, store, limits, accounts.framing(ticket));
+            self.measure(next, bytes, store, limits, |draft| {
+                accounts.change_bytes(ticket, &draft.change, draft.cold_bytes())
+            });
             return None;
         }
         let (changes, next) = self.collect(end, store, limits)?;

@@ -5,13 +5,12 @@
 
 use super::convert;
 use super::framing::Encoded;
+use crate::event_layout::{bare_event, event_length, field_length, item_length};
 use crate::inbox::FRAGMENT_BYTES_MAX;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use raft_kv_etcd_api::etcdserverpb::RangeResponse;
-use raft_kv_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
 use raft_kv_protocol::api::{Item, KeyChange};
-use raft_kv_protocol::bytes::Bytes;
 
 // The numbers of `WatchResponse.events`, `Event.kv`, `Event.prev_kv`, and the key and the value.
 const EVENTS: u32 = 11;
@@ -24,66 +23,41 @@ const VALUE: u32 = 5;
 const KVS: u32 = 2;
 const RANGE_RESPONSE: u32 = 1;
 
-/// The encoded length of one of those fields, with content of this length.
-fn field_length(content: usize) -> usize {
-    1 + prost::length_delimiter_len(content) + content
-}
-
 fn begin_field(out: &mut Encoded, number: u32, content: usize) {
     encode_key(number, WireType::LengthDelimited, out.tail());
     encode_varint(content as u64, out.tail());
 }
 
-/// An item's numbers, its fields of bytes, and the encoded length of all.
-fn split(item: &Item) -> (KeyValue, impl Iterator<Item = (u32, &Bytes)>, usize) {
-    let numbers = convert::numbers(item);
-    let value = item.value.iter().filter(|value| !value.is_empty()).map(|value| (VALUE, value));
-    let fields = [(KEY, &item.key)].into_iter().chain(value);
-    let length =
-        numbers.encoded_len() + fields.clone().map(|(_, it)| field_length(it.len())).sum::<usize>();
-    (numbers, fields, length)
-}
-
-/// The event for `change`, without its items.
-fn bare_event(change: &KeyChange) -> Event {
-    let kind = if change.item.value.is_some() { EventType::Put } else { EventType::Delete };
-    Event { r#type: kind.into(), ..Event::default() }
-}
-
 /// Appends an event to the last of `fragments`, or to a new one. A fragment has at least one event.
-/// Its length is that of [`Framing::Tagged`](raft_kv_store::Framing::Tagged).
 pub(super) fn append_event(
     fragments: &mut Vec<Encoded>,
     change: &KeyChange,
     allows_fragments: bool,
 ) {
-    let event = bare_event(change);
-    let items =
-        [Some((KV, split(&change.item))), change.previous.as_ref().map(|it| (PREV_KV, split(it)))];
-    let lengths = items.iter().flatten().map(|(_, (.., length))| field_length(*length));
-    let length = event.encoded_len() + lengths.sum::<usize>();
+    let length = event_length(change, [0; 2]);
     let has_room = |last: &mut Encoded| {
         !allows_fragments || last.len() + field_length(length) <= FRAGMENT_BYTES_MAX
     };
     let mut out = fragments.pop_if(has_room).unwrap_or_default();
     begin_field(&mut out, EVENTS, length);
-    out.push_fields(&event);
-    for (number, item) in items.into_iter().flatten() {
-        append_item(&mut out, number, item);
+    out.push_fields(&bare_event(change));
+    append_item(&mut out, KV, &change.item);
+    if let Some(previous) = &change.previous {
+        append_item(&mut out, PREV_KV, previous);
     }
     fragments.push(out);
 }
 
-fn append_item<'a>(
-    out: &mut Encoded,
-    number: u32,
-    (numbers, fields, length): (KeyValue, impl Iterator<Item = (u32, &'a Bytes)>, usize),
-) {
-    begin_field(out, number, length);
-    out.push_fields(&numbers);
-    for (number, bytes) in fields {
-        begin_field(out, number, bytes.len());
-        out.push_shared(bytes);
+fn append_item(out: &mut Encoded, number: u32, item: &Item) {
+    begin_field(out, number, item_length(item, 0));
+    out.push_fields(&convert::numbers(item));
+    begin_field(out, KEY, item.key.len());
+    out.push_shared(&item.key);
+    if let Some(value) = &item.value
+        && !value.is_empty()
+    {
+        begin_field(out, VALUE, value.len());
+        out.push_shared(value);
     }
 }
 
@@ -91,12 +65,12 @@ fn append_item<'a>(
 pub(super) fn encode_range(response: &RangeResponse, items: Vec<Item>, is_stream: bool) -> Encoded {
     let mut out = Encoded::default();
     if is_stream {
-        let length: usize = items.iter().map(|item| field_length(split(item).2)).sum();
+        let length: usize = items.iter().map(|item| field_length(item_length(item, 0))).sum();
         begin_field(&mut out, RANGE_RESPONSE, response.encoded_len() + length);
     }
     out.push_fields(response);
     for item in items {
-        append_item(&mut out, KVS, split(&item));
+        append_item(&mut out, KVS, &item);
     }
     out
 }
@@ -106,8 +80,8 @@ mod tests {
     use super::super::framing::PREFIX_BYTES;
     use super::*;
     use raft_kv_etcd_api::etcdserverpb::WatchResponse;
+    use raft_kv_etcd_api::mvccpb::{Event, event::EventType};
     use raft_kv_protocol::id::{LeaseId, Revision};
-    use raft_kv_store::Framing;
 
     fn item(value_bytes: Option<usize>) -> Item {
         let (key, value) = ("key".into(), value_bytes.map(|bytes| vec![7; bytes].into()));
@@ -120,8 +94,6 @@ mod tests {
         WatchResponse::decode(&bytes[PREFIX_BYTES..]).unwrap().events
     }
 
-    const FRAMING: Framing = Framing::Tagged { change_bytes: 0 };
-
     #[test]
     fn events_decode_to_their_items_and_large_values_are_not_copied() {
         for (kind, bytes) in
@@ -130,14 +102,14 @@ mod tests {
             let (item, previous, mut fragments) = (item(bytes), item(Some(70_000)), Vec::new());
             let change = KeyChange { item: item.clone(), previous: Some(previous.clone()) };
             append_event(&mut fragments, &change, false);
-            assert_eq!(fragments[0].len(), FRAMING.length(&change, [0; 2]));
+            assert_eq!(fragments[0].len(), field_length(event_length(&change, [0; 2])));
             let (mut draft, mut cold_bytes) = (change.clone(), [0; 2]);
             for (item, cold) in
                 [&mut draft.item].into_iter().chain(&mut draft.previous).zip(&mut cold_bytes)
             {
                 *cold = item.value.as_mut().map_or(0, |value| std::mem::take(value).len());
             }
-            assert_eq!(fragments[0].len(), FRAMING.length(&draft, cold_bytes));
+            assert_eq!(fragments[0].len(), field_length(event_length(&draft, cold_bytes)));
             let value = previous.value.as_ref().unwrap().as_ptr();
             assert!(fragments[0].clone().into_segments().iter().any(|it| it.as_ptr() == value));
             let [kv, prev_kv] = [item, previous].map(convert::key_value).map(Some);

@@ -3,7 +3,7 @@
 //! A page at a `file:` address may not fetch its neighbours. So the styles and scripts are inlined,
 //! and the WebAssembly module and the worker's script become data blocks, which `boot.js` loads.
 
-use crate::run::Result;
+use crate::Result;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use sha2::{Digest as _, Sha256};
