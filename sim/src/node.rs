@@ -24,8 +24,8 @@ use std::time::Duration;
 /// limit during a long pause.
 const INBOX_MAX: usize = 10_000;
 
-/// The highest cluster version of a build that has yet to be upgraded. It lacks all that the log
-/// has gained since release 0.4, but knows the newer messages between nodes.
+/// The highest cluster version of a build that has yet to be upgraded. A cluster with the data of
+/// release 0.4 lacks all these commands, until its upgrade is finalized.
 pub(crate) const OLD_BUILD_VERSION: u32 = 4;
 
 /// A time in which the reads of a node's files hang or fail, although the files are intact.

@@ -201,7 +201,7 @@ fn recovery_frames() -> Vec<(String, Frame)> {
     frames.map(|(name, frame)| (name.to_owned(), frame)).into()
 }
 
-/// Returns the frames that [`Frame::downgrade`] changes, each with what version 7 lacks.
+/// Returns reports with what version 8 has added.
 pub(crate) fn reports_of_version_8() -> Vec<(String, Frame)> {
     let status = Status {
         not_ready: vec![NotReady::Unconfirmed, NotReady::LostWrites],

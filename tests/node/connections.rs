@@ -11,7 +11,9 @@ use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::config::REQUEST_BYTES_DEFAULT;
 use raft_kv_protocol::id::{ClusterId, Incarnation, NodeId, StartId};
 use raft_kv_protocol::request::Request;
-use raft_kv_protocol::wire::{Frame, Hello, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max};
+use raft_kv_protocol::wire::{
+    BASE_VERSION, Frame, Hello, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max,
+};
 use raft_kv_replica::link::{Lane, Packet, Part, PeerFrame, Prefix};
 use raft_kv_server::testing::PEER_PATH;
 use rustix::process::Signal;
@@ -62,7 +64,7 @@ fn malformed_or_unexpected_frames_close_the_connection_with_a_reason() {
         }
         let second: [(&str, Vec<u8>, &str); 5] = [
             ("garbage", vec![VERSION, 0xff, 0xff, 0xff], "invalid"),
-            ("an older version's frame", vec![VERSION_MIN - 1, 6], "invalid"),
+            ("an older version's frame", vec![BASE_VERSION - 1, 6], "invalid"),
             ("a second hello", hello(VERSION, None, None), "invalid"),
             ("a peer's message", PeerFrame::Packet(Packet::default()).encode(), "invalid"),
             (
@@ -100,7 +102,7 @@ fn hello_of_a_newer_version_is_welcomed_at_this_version() {
 fn older_client_gets_no_frame_of_a_newer_version_even_through_a_relay() {
     let cluster = Cluster::start();
     // Version 9 is the last one that has added to a status.
-    for (version, is_relayed) in [(VERSION_MIN, false), (VERSION_MIN, true), (9, true)] {
+    for (version, is_relayed) in [(8, false), (8, true), (9, true)] {
         block_on(async {
             let mut socket = dial(cluster.address(1), CLIENT_PATH).await;
             let hello = Frame::Hello(Hello { version, cluster: None, peer: None });
@@ -111,7 +113,7 @@ fn older_client_gets_no_frame_of_a_newer_version_even_through_a_relay() {
                 socket.send(Message::Binary(frame.encode().into())).await.unwrap();
                 newest = newest.max(next_frame(&mut socket).await.unwrap().version());
             }
-            assert_eq!(newest, version);
+            assert_eq!(newest, if version == 9 { 9 } else { BASE_VERSION });
         });
     }
 }

@@ -1,5 +1,5 @@
 //! Rolling upgrades. A hidden flag makes a process act as an older build, which supports only
-//! cluster version 1. Two slow tests instead run real builds: release 0.4, and a later one.
+//! cluster version 1. Two slow tests instead run real builds: release 0.5, and a later one.
 
 use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, wait_until};
@@ -19,7 +19,7 @@ struct Build {
 }
 
 const OLDER: Build = Build { version: 1, command: older_command };
-const RELEASED: Build = Build { version: 3, command: released_command };
+const RELEASED: Build = Build { version: 6, command: released_command };
 const CURRENT: Build = Build { version: CLUSTER_VERSION_MAX, command: Cluster::command };
 const NEXT: Build = Build { version: CLUSTER_VERSION_MAX + 1, command: next_command };
 

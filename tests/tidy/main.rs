@@ -17,20 +17,16 @@ const GENERATED: [&str; 7] =
 
 #[test]
 fn parts_of_the_replica_cannot_change_it() {
-    // `flush` changes only the clone of a checkpoint.
-    let wiring = "apply directives disk duties flush histories memory proposing requests \
-                  responses snapshots status tests";
-    let mut found = code_lines("core/replica/src/replica", |line| {
-        words(line).any(|word| word == "Replica")
-            || ["State", "Raft", "Store", "Effects"].iter().any(|name| {
-                line.split("&mut ").skip(1).any(|rest| words(rest).next() == Some(name))
-            })
-    });
-    found.retain(|line| {
-        let module =
-            line.split(".rs:").next().and_then(|it| it.strip_prefix("core/replica/src/replica/"));
-        module.is_some_and(|path| !words(path).any(|name| words(wiring).any(|it| it == name)))
-    });
+    let mut found = Vec::new();
+    for part in ["requests", "storage", "health", "settings", "jobs"] {
+        found.extend(code_lines(&format!("core/replica/src/{part}"), |line| {
+            words(line).any(|word| word == "Replica")
+                || ["State", "Raft", "Store", "Effects"].iter().any(|name| {
+                    line.split("&mut ").skip(1).any(|rest| words(rest).next() == Some(name))
+                })
+        }));
+    }
+    found.retain(|line| !line.contains("/tests.rs:"));
     assert_none(&found, "take `&State`, and return a decision for the wiring to carry out");
 }
 
@@ -66,8 +62,12 @@ fn every_job_registers_its_clone_of_the_store() {
 
 #[test]
 fn only_the_owner_of_the_disk_orders_its_tasks() {
-    let mut found = code_lines("core/replica/src/replica", |line| line.contains("StorageTask::"));
-    let allowed = ["core/replica/src/storage", "core/replica/src/replica/tests"];
+    let mut found = code_lines("core/replica/src", |line| line.contains("StorageTask::"));
+    let allowed = [
+        "core/replica/src/storage",
+        "core/replica/src/replica/tests",
+        "core/replica/src/in_memory.rs",
+    ];
     found.retain(|line| !allowed.iter().any(|path| line.starts_with(path)));
     assert_none(&found, "decide this in core/replica/src/storage");
 }
@@ -127,22 +127,27 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("sim", &format!("{node} admin check")),
         // The checker of traces must share no logic with the Raft that it can check.
         ("check", "text"),
-        ("docs", ""),
+        ("docs", "admin"),
         ("etcd-api", ""),
         ("native/text", ""),
+        ("native/system", "protocol"),
         ("native/net", "protocol text"),
         // Only its doctest uses the server.
         ("native/client", "protocol net server"),
         ("native/backup", "consensus protocol store log etcd-api net client text"),
-        ("native/disk", &format!("{node} net backup")),
-        ("native/server", &format!("{node} etcd-api net client backup disk")),
-        ("native/allocator", "server"),
-        ("native/cli", "protocol store log admin etcd-api net client backup text manual"),
-        ("native", "consensus protocol admin net client backup server allocator cli text"),
+        ("native/disk", &format!("{node} net system backup")),
+        ("native/server", &format!("{node} etcd-api net client system backup disk")),
+        // Only its doctest uses the server.
+        ("native/allocator", "system server"),
+        ("native/cli", "protocol store log admin etcd-api net client backup text"),
+        ("native/program", "consensus protocol admin net backup server allocator cli text"),
+        // Only its examples use the client and the server.
+        ("native", "allocator cli program manual client server"),
         ("web", &format!("{node} admin sim check testbed manual")),
         ("tests/testbed", node),
         ("tests/launcher", ""),
         ("web/server", ""),
+        ("web/bundler", ""),
         ("xtask", ""),
     ];
     for (package, allowed) in allowed {
@@ -174,6 +179,44 @@ fn libraries_build_nothing_that_only_others_need() {
             );
         }
     }
+}
+
+#[test]
+fn an_edit_of_the_manual_or_of_the_page_rebuilds_no_library_of_the_node() {
+    for (package, users) in
+        [("raft-kv-manual", "raft-kv raft-kv-tidy raft-kv-web"), ("raft-kv", "")]
+    {
+        let tree = cargo(&format!("tree --locked --workspace --prefix none --invert {package}"));
+        for name in tree.lines().skip(1).filter_map(|line| line.split(' ').next()) {
+            assert!(users.split(' ').any(|it| it == name), "{name} must not depend on {package}");
+        }
+    }
+    let embeds = |line: &str| {
+        line.contains("include_") && (line.contains("/docs/") || line.contains("/web/"))
+    };
+    let found = ["core", "native", "sim", "tests/core", "tests/images", "tests/node"];
+    assert_none(&found.map(|dir| code_lines(dir, embeds)).concat(), "read the file at run time");
+}
+
+#[test]
+fn a_release_build_watches_all_sources_of_the_page() {
+    let script = read(&root().join("native/build.rs"));
+    let (_, rest) = script.split_once("const SOURCES: &str = \"").expect("it lists the sources");
+    let watched = Vec::from_iter(rest.split('"').next().unwrap().split_whitespace());
+    let target = "--target wasm32-unknown-unknown";
+    let tree =
+        cargo(&format!("tree --locked --edges normal --prefix none {target} -p raft-kv-web"));
+    for path in tree.lines().filter_map(|line| line.split_once(" (/")?.1.split(')').next()) {
+        let dir = Path::new("/").join(path);
+        let is_watched = watched.iter().any(|source| dir.starts_with(root().join(source)));
+        assert!(is_watched, "add {} to SOURCES in native/build.rs", relative(&dir));
+    }
+}
+
+#[test]
+fn the_page_has_the_tag_that_a_node_replaces() {
+    let tag = r#"<html lang="en">"#;
+    assert!(read(&root().join("web/index.html")).contains(tag), "see native/net/src/page.rs");
 }
 
 #[test]
@@ -229,7 +272,7 @@ fn layers_of_the_page_import_only_lower_layers() {
 #[test]
 fn layers_of_the_server_import_only_lower_layers() {
     let layers = [
-        "life memory metrics options view",
+        "event_layout life memory metrics options view",
         "settings",
         "net",
         "budget",
@@ -281,7 +324,7 @@ fn the_server_leaves_the_process_to_its_program() {
 fn only_the_driver_owns_the_replica() {
     let naming = node_lines(|line| words(line).any(|word| word == "Replica"));
     assert_none(
-        &outside(naming, &["node.rs", "driver.rs", "view.rs"]),
+        &outside(naming, &["node/replica.rs", "driver.rs", "view.rs"]),
         "only the driver owns the replica; send it an input",
     );
 }
@@ -428,7 +471,7 @@ fn crate_roots() -> Vec<String> {
     let metadata = cargo("metadata --no-deps --format-version 1");
     let paths = metadata.split(r#""src_path":""#).skip(1).filter_map(|it| it.split('"').next());
     let roots = Vec::from_iter(paths.map(|path| relative(Path::new(path))));
-    assert!(roots.iter().any(|root| root.ends_with("tidy.rs")), "cargo's output has changed");
+    assert!(roots.iter().any(|root| root.ends_with("tidy/main.rs")), "cargo's output has changed");
     roots
 }
 
@@ -521,7 +564,8 @@ fn relative(path: &Path) -> String {
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
+        .ancestors()
+        .nth(2)
         .expect("the package is in the workspace")
         .to_owned()
 }

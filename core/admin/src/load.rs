@@ -1,7 +1,6 @@
 //! Ranks the clients and the prefixes that cause a load, for the page and `raft-cli top`.
 
 use crate::escape;
-use crate::health::list_nodes;
 use raft_kv_protocol::bytes::Bytes;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::order::Order as _;
@@ -112,8 +111,6 @@ pub struct ClientRow<'a> {
     pub total: &'a ClientLoad,
     /// The same, with rates in place of the totals.
     pub per_second: ClientLoad,
-    /// Whether the node counts reads and writes.
-    pub has_operations: bool,
 }
 
 /// The clients of all nodes, the heaviest first. Consoles come last, so that whoever looks for a
@@ -131,7 +128,7 @@ pub fn clients<'a>(measurements: &[Measurement<'a>], measure: Measure) -> Vec<Cl
         rows.extend(after.clients.iter().map(|total| {
             let earlier = earlier.get(&identity(total)).copied().unwrap_or(&new_client);
             let per_second = per_second(total, earlier, elapsed);
-            ClientRow { node, total, per_second, has_operations: after.duration_ms.is_some() }
+            ClientRow { node, total, per_second }
         }));
     }
     rows.order_by(|ClientRow { total, per_second, .. }| {
@@ -208,15 +205,6 @@ pub fn prefixes(measurements: &[Measurement], measure: Measure, rows_max: usize)
     rows.into_iter().take(rows_max).map(|per_hour| PrefixRow { per_hour }).collect()
 }
 
-/// A sentence that names the nodes whose release counts less, if there are any.
-pub fn older_nodes(measurements: &[Measurement]) -> Option<String> {
-    let older = measurements.iter().filter(|it| it.after.duration_ms.is_none());
-    let nodes = list_nodes(older.map(|it| it.node))?;
-    Some(format!(
-        "The release on {nodes} counts no prefixes, reads or writes, and does not mark consoles."
-    ))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -255,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_are_summed_over_the_nodes_and_an_older_node_is_named() {
+    fn prefixes_are_summed_over_the_nodes() {
         let row = |prefix: &str, reads, writes| PrefixLoad {
             prefix: prefix.into(),
             reads,
@@ -267,15 +255,13 @@ mod tests {
             duration_ms: Some(1_000 * seconds),
             clients: Vec::new(),
         };
-        let (first, second, old) = (report(5), report(8), Load::from(Vec::new()));
-        let all = [(1, &first), (2, &second), (3, &old)].map(|(id, it)| measurement(id, it, it));
+        let (first, second) = (report(5), report(8));
+        let all = [(1, &first), (2, &second)].map(|(id, it)| measurement(id, it, it));
         for (measure, name, rate) in
             [(Measure::Reads, "read/", 200.0), (Measure::Writes, "written/", 60.0)]
         {
             let [row] = &prefixes(&all, measure, 1)[..] else { panic!("one row was asked for") };
             assert_eq!((&*row.name(), row.per_second(measure)), (name, rate));
         }
-        assert!(older_nodes(&all).is_some_and(|text| text.contains("on node 3 ")));
-        assert_eq!(older_nodes(&all[..2]), None);
     }
 }

@@ -34,8 +34,13 @@ use std::fmt;
 /// builds can [`negotiate`].
 pub const VERSION: u8 = 10;
 
-/// The lowest protocol version that this build speaks.
-pub const VERSION_MIN: u8 = 7;
+/// The lowest protocol version that this build speaks. Release 0.5 has version 9, and its manual
+/// shows a hello with this one.
+pub const VERSION_MIN: u8 = 8;
+
+/// The first byte of the frames that no later version has added, and of all packets. It does not
+/// rise with [`VERSION_MIN`], or the builds on both sides of an upgrade could not read each other.
+pub const BASE_VERSION: u8 = 7;
 
 /// The lowest protocol version with [`Frame::Recover`] and [`Frame::GetOldCopies`].
 pub const RECOVERY_VERSION: u8 = 10;
@@ -381,10 +386,10 @@ impl Frame {
             Self::Announce(_) | Self::Restore(_) => 8,
             Self::Recover(_) | Self::Recovery(_) => RECOVERY_VERSION,
             Self::GetOldCopies | Self::OldCopies(_) => RECOVERY_VERSION,
-            Self::Console | Self::GetLoad | Self::Load(_) => Load::VERSION_MIN,
+            Self::Console | Self::GetLoad | Self::Load(_) => 9,
             Self::Diagnostics(diagnostics) if !diagnostics.foreign_nodes.is_empty() => 8,
             _ if self.undo_status().is_some() => 9,
-            _ => VERSION_MIN,
+            _ => BASE_VERSION,
         }
     }
 
@@ -440,7 +445,7 @@ impl Frame {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (version, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
         let is_common = *version == HANDSHAKE_VERSION && is_handshake(bytes);
-        if !is_common && !(VERSION_MIN..=VERSION).contains(version) {
+        if !is_common && !(BASE_VERSION..=VERSION).contains(version) {
             return Err(DecodeError::Version(*version));
         }
         let mut decoded = postcard::take_from_bytes::<Self>(body);

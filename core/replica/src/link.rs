@@ -269,8 +269,7 @@ impl Links {
     }
 
     /// Queues the messages of `replica`. Those for a peer without a
-    /// link, or with a build that cannot decode them, are dropped. Call it with all effects of the
-    /// replica, even without messages.
+    /// link are dropped. Call it with all effects of the replica, even without messages.
     ///
     /// A change of term or leadership cancels the entries and writes that are still queued. Their
     /// recipient would ignore them, or would keep following a leader that has stepped down.
@@ -284,9 +283,6 @@ impl Links {
         }
         for Envelope { to, body, .. } in envelopes {
             let Some(peer) = self.peers.get_mut(&to) else { continue };
-            if peer.process().is_some_and(|other| other.cluster_version_max < body.version()) {
-                continue;
-            }
             match (peer.channel(), body) {
                 (Some(channel), body) => channel.push(now, body),
                 // The next link would continue that write.

@@ -6,8 +6,8 @@ use crate::SpeedMessage;
 use crate::StateCheckMessage;
 use crate::Testimony;
 use crate::storage::{BackfillMessage, RepairMessage};
-use raft_kv_consensus::{Body, Message, Profile, VoteRejection};
-use raft_kv_protocol::api::{Caller, Session, UNDO_VERSION, Write};
+use raft_kv_consensus::{Message, Profile};
+use raft_kv_protocol::api::{Caller, Session, Write};
 use raft_kv_protocol::error::Error;
 use raft_kv_protocol::id::{Incarnation, NodeId, Term, Ticket};
 use raft_kv_protocol::request::{Applied, Request};
@@ -21,9 +21,6 @@ pub(crate) const INQUIRY_LEN_MAX: usize = 16_384;
 /// The most bytes of a message that are not in commands, chunks or names. A full AppendEntries has
 /// less than a fifth of that.
 const STRUCTURE_BYTES_MAX: usize = 512 << 10;
-
-/// The cluster version of the first build that knows witnesses, copies and unconfirmed voters.
-pub(crate) const TESTIMONY_VERSION: u32 = 4;
 
 /// The first byte of an encoded [`PeerBody::Forward`].
 const FORWARD_TAG: u8 = 1;
@@ -106,20 +103,6 @@ pub enum PeerBody {
 }
 
 impl PeerBody {
-    /// The cluster version that the recipient's build must support in order to decode this.
-    pub(crate) fn version(&self) -> u32 {
-        match self {
-            Self::Testimony(_)
-            | Self::StateCheck(StateCheckMessage::HashOfCopy { .. })
-            | Self::Raft(Message {
-                body: Body::RequestVoteReply { rejection: Some(VoteRejection::Unconfirmed), .. },
-                ..
-            }) => TESTIMONY_VERSION,
-            Self::Clock(_) | Self::Backfill(_) => UNDO_VERSION,
-            _ => 0,
-        }
-    }
-
     /// Decodes a message that has arrived in pieces. However large it is, the result takes at most
     /// a few tens of megabytes more than `bytes`.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {

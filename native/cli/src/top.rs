@@ -84,9 +84,6 @@ pub(super) async fn run(args: &TopArgs, survey: Survey, output: &Output) -> Resu
             }
         }
     }
-    if let Some(remark) = load::older_nodes(&measurements) {
-        output.info(&remark);
-    }
     let mut clients = load::clients(&measurements, args.sort);
     clients.truncate(args.limit);
     let prefixes = load::prefixes(&measurements, args.sort, args.limit);
@@ -109,14 +106,13 @@ fn client_cells(row: &ClientRow) -> [String; CLIENT_COLUMNS.len()] {
     let (total, per_second) = (&row.total.usage, &row.per_second.usage);
     let unnamed = if total.needs_login { "(no log-in)" } else { "-" };
     let mark = if row.total.is_console { " (console)" } else { "" };
-    let if_counted = |rate: u64| if row.has_operations { rate.to_string() } else { "-".to_owned() };
     [
         row.node.to_string(),
         escape(total.user.as_deref().unwrap_or(unnamed).as_bytes()),
         escape(total.address.as_bytes()) + mark,
         per_second.requests.to_string(),
-        if_counted(row.per_second.reads),
-        if_counted(row.per_second.writes),
+        row.per_second.reads.to_string(),
+        row.per_second.writes.to_string(),
         size(per_second.received_bytes),
         size(per_second.sent_bytes),
         per_second.work.to_string(),
@@ -130,8 +126,8 @@ fn client_cells(row: &ClientRow) -> [String; CLIENT_COLUMNS.len()] {
 fn client_json(row: &ClientRow) -> Value {
     let figures = |client: &ClientLoad| {
         let mut figures = json!(client.usage);
-        figures["reads"] = json!(row.has_operations.then_some(client.reads));
-        figures["writes"] = json!(row.has_operations.then_some(client.writes));
+        figures["reads"] = json!(client.reads);
+        figures["writes"] = json!(client.writes);
         figures
     };
     json!({

@@ -107,9 +107,6 @@ impl Monitor {
 
     /// Fetches the node's load by client and by prefix. It needs the role `root`.
     pub async fn load(&mut self) -> Result<Load, ClientError> {
-        if self.welcome.version < Load::VERSION_MIN {
-            return self.clients().await.map(Load::from);
-        }
         match self.ask(&Frame::GetLoad).await? {
             Frame::Load(load) => Ok(load?),
             _ => Err(self.unexpected()),
@@ -127,15 +124,11 @@ impl Monitor {
         }
     }
 
-    /// Has the node count this connection as a [console's](Frame::Console), if its release can.
+    /// Has the node count this connection as a [console's](Frame::Console).
     pub async fn mark_as_console(&mut self) -> Result<(), ClientError> {
-        match &mut self.connection {
-            Some(Connection { socket, welcome }) if welcome.version >= Load::VERSION_MIN => {
-                let sent = socket.send(websocket::encode(&Frame::Console, Encoding::Binary)).await;
-                sent.map_err(|error| unreachable(&self.address, error.to_string()))
-            }
-            _ => Ok(()),
-        }
+        let Some(Connection { socket, .. }) = &mut self.connection else { return Ok(()) };
+        let sent = socket.send(websocket::encode(&Frame::Console, Encoding::Binary)).await;
+        sent.map_err(|error| unreachable(&self.address, error.to_string()))
     }
 
     /// Permits the node to bootstrap a cluster once, if it is an empty initial member. It needs the

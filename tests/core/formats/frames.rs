@@ -5,15 +5,14 @@ use crate::formats::golden;
 use crate::formats::hex;
 use crate::heap::peak_of;
 use crate::samples::{
-    binary_frames, configuration, frames, reports_of_version_8, reports_of_version_9, requests,
-    responses,
+    binary_frames, configuration, frames, reports_of_version_9, requests, responses,
 };
 use raft_kv_consensus::{Configuration, NotReady};
 use raft_kv_protocol::announcement::{ForeignNode, LastWrite, Relation};
 use raft_kv_protocol::api::{DEPTH_MAX, ELEMENTS_MAX};
-use raft_kv_protocol::request::{Reply, Request};
+use raft_kv_protocol::request::Request;
 use raft_kv_protocol::wire::{
-    DecodeError, Frame, HANDSHAKE_VERSION, VERSION, VERSION_MIN, is_handshake,
+    BASE_VERSION, DecodeError, Frame, HANDSHAKE_VERSION, VERSION, is_handshake,
 };
 use raft_kv_replica::PeerBody;
 use raft_kv_replica::link::{Packet, Part, PeerFrame};
@@ -69,28 +68,6 @@ fn frames_round_trip() {
     for (name, frame) in frames() {
         let json = serde_json::to_string(&frame).expect("frames encode");
         assert_eq!(serde_json::from_str::<Frame>(&json).expect("frames decode"), frame, "{name}");
-    }
-}
-
-#[test]
-fn downgraded_report_has_only_what_version_7_knows() {
-    for (name, frame) in reports_of_version_8() {
-        let downgraded = |version| {
-            let mut frame = frame.clone();
-            frame.downgrade(version);
-            frame
-        };
-        assert_eq!(downgraded(8), frame, "{name}");
-        let is_base = |(base, _): &(String, Frame)| name == format!("{base} of version 8");
-        let (_, mut expected) = frames().into_iter().find(is_base).expect("there is a sample");
-        match &mut expected {
-            Frame::Response { response: Ok(Reply::Status(status)), .. } => {
-                status.not_ready = vec![NotReady::Diverged];
-            }
-            Frame::StatusReport(report) => report.status.not_ready = vec![NotReady::Diverged],
-            _ => {}
-        }
-        assert_eq!((downgraded(7), expected.version()), (expected, 7), "{name}");
     }
 }
 
@@ -189,7 +166,7 @@ fn other_versions_are_rejected_with_a_version_error() {
         let mut bytes = frame.encode();
         let own = bytes[0];
         for version in (0..=u8::MAX)
-            .filter(|version| *version != own && !(VERSION_MIN..=VERSION).contains(version))
+            .filter(|version| *version != own && !(BASE_VERSION..=VERSION).contains(version))
         {
             bytes[0] = version;
             assert_eq!(PeerFrame::decode(&bytes), Err(DecodeError::Version(version)));
@@ -246,7 +223,7 @@ fn random_mutations_are_decoded_in_bounded_memory() {
                 _ => bytes[offset] = rng.next_u32() as u8,
             }
         }
-        bytes[0] = if is_handshake(&bytes) { HANDSHAKE_VERSION } else { VERSION_MIN };
+        bytes[0] = if is_handshake(&bytes) { HANDSHAKE_VERSION } else { BASE_VERSION };
         let _ = decode_within_bounds(&format!("round {round}"), &bytes);
     }
 }
@@ -256,17 +233,17 @@ fn random_mutations_are_decoded_in_bounded_memory() {
 fn many_tiny_elements_are_decoded_in_bounded_memory() {
     const MANY: usize = 100_000;
     let count = |n: usize| postcard::to_vec(&(n as u64)).expect("numbers encode");
-    let peer = |body: &[u8]| [&[VERSION_MIN, 3, 0, 0, 0, 1, 0][..], body].concat();
+    let peer = |body: &[u8]| [&[BASE_VERSION, 3, 0, 0, 0, 1, 0][..], body].concat();
     // An AppendEntries with term 1, cluster incarnation 1 and all other numbers 0, up to its
     // entries.
     let append = peer(&[0, 1, 1, 0, 2, 0, 0, 0, 0, 0, 0]);
-    let page: &[u8] = &[VERSION_MIN, 5, 7, 0, 4, 1];
+    let page: &[u8] = &[BASE_VERSION, 5, 7, 0, 4, 1];
     for (name, head, small) in [
-        ("parts", vec![VERSION_MIN, 3, 0, 0, 0], &[0, 3][..]),
+        ("parts", vec![BASE_VERSION, 3, 0, 0, 0], &[0, 3][..]),
         ("entries", append, &[1, 0, 0][..]),
         ("items", page.to_vec(), &[0; 6][..]),
         // A write without a session, of a transaction without comparisons.
-        ("operations", vec![VERSION_MIN, 4, 7, 0, 0, 0, 0], &[3, 0, 0, 0][..]),
+        ("operations", vec![BASE_VERSION, 4, 7, 0, 0, 0, 0], &[3, 0, 0, 0][..]),
     ] {
         let many = if name == "operations" { ELEMENTS_MAX } else { MANY };
         let mut bytes = [head, count(many), small.repeat(many)].concat();
@@ -339,9 +316,9 @@ fn json_shorthands_decode_to_transactions_and_ranges() {
 fn deeply_nested_transactions_and_results_are_rejected() {
     for (depth, is_valid) in [(DEPTH_MAX, true), (DEPTH_MAX + 1, false), (100_000, false)] {
         let request =
-            [vec![VERSION_MIN, 4, 7, 0, 0, 0], [0, 1, 3].repeat(depth), vec![0; depth + 4]];
+            [vec![BASE_VERSION, 4, 7, 0, 0, 0], [0, 1, 3].repeat(depth), vec![0; depth + 4]];
         let response = [
-            vec![VERSION_MIN, 5, 7, 0, 3],
+            vec![BASE_VERSION, 5, 7, 0, 3],
             [1, 1, 1, 3].repeat(depth),
             vec![1, 1, 0],
             vec![0; depth + 1],

@@ -102,7 +102,7 @@ fn node(line: &[OsString]) {
         }
         Ok(raft_kv_program::Parsed::Demo(_) | raft_kv_program::Parsed::Task(_)) => {}
         Ok(raft_kv_program::Parsed::Print(text)) => {
-            assert!(!text.to_string().is_empty(), "{line:?}")
+            assert!(!text.to_string().is_empty(), "{line:?}");
         }
         Err(error) => {
             assert_eq!(error.exit, EXIT_USAGE, "{line:?}: {error:?}");

@@ -12,7 +12,6 @@ use raft_kv_admin::routes::{self, NO_RESPONSE};
 use raft_kv_protocol::api::{Name, Secret};
 use raft_kv_protocol::error::{AuthError, Error};
 use raft_kv_protocol::id::{ClusterId, Index, NodeId};
-use raft_kv_protocol::telemetry::Load;
 use raft_kv_protocol::wire::{Credentials, Frame, Hello, VERSION, Welcome};
 use socket::{Socket, SocketEvent};
 use std::cell::{Cell, RefCell};
@@ -122,7 +121,6 @@ impl Pool {
             mode,
             failures: RefCell::default(),
             node: Cell::default(),
-            version: Cell::new(VERSION),
             socket: RefCell::default(),
             is_open: Cell::new(false),
             commit_index: Cell::default(),
@@ -215,11 +213,6 @@ impl Connection {
         }
     }
 
-    /// The protocol version of the open connection.
-    pub fn version(&self) -> u8 {
-        self.0.version.get()
-    }
-
     /// Why the connection is not open, once every way to its node has failed.
     pub fn failure(&self) -> Option<Failure> {
         let failures = self.0.failures.borrow();
@@ -253,8 +246,6 @@ struct Link {
     failures: RefCell<Vec<(bool, Failure)>>,
     /// The node that has answered the handshake of this attempt.
     node: Cell<Option<NodeId>>,
-    /// The protocol version that it speaks.
-    version: Cell<u8>,
     is_open: Cell<bool>,
     commit_index: Cell<Index>,
     /// The error with which a node has last refused the page's credentials, or their absence.
@@ -401,10 +392,7 @@ impl Link {
     /// Notes which node has answered, and has it count the page apart from its other clients.
     fn on_welcome(&self, welcome: &Welcome) {
         self.node.set(Some(welcome.node));
-        self.version.set(welcome.version);
-        if welcome.version >= Load::VERSION_MIN {
-            self.send(&Frame::Console);
-        }
+        self.send(&Frame::Console);
     }
 
     fn on_frame(self: &Rc<Self>, frame: Frame) {

@@ -13,7 +13,6 @@ use raft_kv_admin::health::{Failure, Health, Observer, capitalize};
 use raft_kv_admin::routes::NO_RESPONSE;
 use raft_kv_protocol::id::NodeId;
 use raft_kv_protocol::request::{Reply, Request};
-use raft_kv_protocol::telemetry::Load;
 use raft_kv_protocol::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_protocol::time::{Instant, UnixTime};
 use raft_kv_protocol::wire::Frame;
@@ -153,19 +152,10 @@ impl Feed {
                 let is_first = self.history.cursor(node).is_none();
                 self.history.add(node, *update, sent_at..=received_at);
                 match self.top {
-                    Some(_) if endpoint.queries.version() >= Load::VERSION_MIN => {
-                        endpoint.queries.send(&Frame::GetLoad);
-                    }
-                    Some(_) => endpoint.queries.send(&Frame::GetClients),
+                    Some(_) => endpoint.queries.send(&Frame::GetLoad),
                     None => endpoint.poll = Poll::Idle,
                 }
                 return if is_first { Change::Everything } else { Change::Nothing };
-            }
-            (_, Event::Frame(Frame::Clients(result)), _) => {
-                endpoint.poll = Poll::Idle;
-                if let Some(top) = &mut self.top {
-                    top.add(node, received_at, result.map(Load::from));
-                }
             }
             (_, Event::Frame(Frame::Load(result)), _) => {
                 endpoint.poll = Poll::Idle;

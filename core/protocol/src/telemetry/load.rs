@@ -13,29 +13,14 @@ pub struct Load {
     pub clients: Vec<ClientLoad>,
     /// The recent requests by prefix. Each operation is in one row, and a prefix can be in two.
     pub prefixes: Vec<PrefixLoad>,
-    /// The time that `prefixes` covers. `None` for a node of release 0.4, which counts neither
-    /// prefixes nor a client's reads and writes.
+    /// The time that `prefixes` covers. Every node tells it, but the encoding is that of an option.
     pub duration_ms: Option<u64>,
-}
-
-impl Load {
-    /// The first protocol version that has [`Frame::GetLoad`](crate::wire::Frame::GetLoad) and
-    /// [`Frame::Console`](crate::wire::Frame::Console).
-    pub const VERSION_MIN: u8 = 9;
-}
-
-impl From<Vec<ClientUsage>> for Load {
-    /// As much as an older node tells.
-    fn from(clients: Vec<ClientUsage>) -> Self {
-        let clients = clients.into_iter().map(|usage| ClientLoad { usage, ..Default::default() });
-        Self { clients: clients.collect(), ..Self::default() }
-    }
 }
 
 /// The load from one user at one address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientLoad {
-    /// The client, and the figures that every release reports.
+    /// The client, and what it uses.
     pub usage: ClientUsage,
     /// Whether these are the connections of [consoles](crate::wire::Frame::Console).
     pub is_console: bool,

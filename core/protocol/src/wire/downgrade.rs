@@ -3,10 +3,9 @@
 use crate::api::Item;
 use crate::error::Error;
 use crate::id::Revision;
-use crate::request::{Reply, Status};
-use crate::telemetry::node_history::NodeEvent;
+use crate::request::Reply;
 use crate::wire::Frame;
-use raft_kv_consensus::{Event, NotReady};
+use raft_kv_consensus::NotReady;
 
 impl Frame {
     /// Removes from a node's frame what the protocol `version` of its connection cannot express.
@@ -34,22 +33,6 @@ impl Frame {
         {
             *response = Err(Error::LostChange { revision });
         }
-        if version >= 8 {
-            return;
-        }
-        match self {
-            Self::Response { response: Ok(Reply::Status(status)), .. } => downgrade_status(status),
-            Self::StatusReport(report) => {
-                downgrade_status(&mut report.status);
-                report.events.retain(is_in_version_7);
-            }
-            Self::History(history) => history.events.retain(|record| match &record.event {
-                NodeEvent::Raft(event) => is_in_version_7(event),
-                _ => true,
-            }),
-            Self::Diagnostics(diagnostics) => diagnostics.foreign_nodes.clear(),
-            _ => {}
-        }
     }
 }
 
@@ -68,19 +51,4 @@ fn first_purged(reply: &Reply) -> Option<Revision> {
         _ => None,
     };
     item.map(|item| item.mod_revision)
-}
-
-fn downgrade_status(status: &mut Status) {
-    status.alarms.retain(|alarm| alarm.stops_writes());
-    // An unconfirmed node also reports that it has no leader.
-    status.not_ready.retain(|reason| *reason != NotReady::Unconfirmed);
-    for reason in &mut status.not_ready {
-        if *reason == NotReady::LostWrites {
-            *reason = NotReady::Diverged;
-        }
-    }
-}
-
-fn is_in_version_7(event: &Event) -> bool {
-    !matches!(event, Event::Confirmed | Event::HoldsLostWrites { .. })
 }

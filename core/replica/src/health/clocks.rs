@@ -9,7 +9,6 @@
 //! one. The times of revisions never decrease, so a jump is believed only once it has lasted. The
 //! time is unknown meanwhile.
 
-use crate::settings::version::Versions;
 use crate::state::State;
 use raft_kv_protocol::api::UNDO_VERSION;
 use raft_kv_protocol::id::{NodeId, Revision};
@@ -118,20 +117,16 @@ impl Clocks {
     }
 
     /// The questions that are due. Heartbeats wake a node often enough for this.
-    pub(crate) fn poll(
-        &mut self,
-        state: &State,
-        versions: &Versions,
-    ) -> Vec<(NodeId, ClockMessage)> {
+    pub(crate) fn poll(&mut self, state: &State) -> Vec<(NodeId, ClockMessage)> {
         if !self.has_clock() || (self.is_known && state.now < self.check_at) {
             return Vec::new();
         }
         self.check_at = state.now + QUESTION_INTERVAL / 4;
-        self.decide(state, versions);
+        self.decide(state);
         let configuration = state.raft.configuration();
         self.peers.retain(|node, _| configuration.members.contains_key(node));
         let mut questions = Vec::new();
-        for voter in other_voters(state, versions) {
+        for voter in other_voters(state) {
             let asked_at = &mut self.peers.entry(voter).or_default().asked_at;
             if asked_at.is_none_or(|at| state.now - at >= QUESTION_INTERVAL) {
                 *asked_at = Some(state.now);
@@ -142,12 +137,12 @@ impl Clocks {
     }
 
     /// The time for a command that this node proposes now.
-    pub(crate) fn time_for_command(&mut self, state: &State, versions: &Versions) -> UnixTime {
+    pub(crate) fn time_for_command(&mut self, state: &State) -> UnixTime {
         if !self.has_clock() {
             return UnixTime(0);
         }
         if !self.is_known {
-            self.decide(state, versions);
+            self.decide(state);
         }
         let (own_time, own_offset) = self.own;
         let time = match self.agreed.filter(|_| self.is_known) {
@@ -165,9 +160,9 @@ impl Clocks {
         self.own.0 != UnixTime(0)
     }
 
-    fn decide(&mut self, state: &State, versions: &Versions) {
+    fn decide(&mut self, state: &State) {
         self.is_known = false;
-        let Some(offset) = self.majority(state, versions) else { return };
+        let Some(offset) = self.majority(state) else { return };
         let jump = self.agreed.map_or(Duration::ZERO, |agreed| distance(agreed, offset));
         if jump > CLOCK_TOLERANCE {
             let since = *self.jumped_at.get_or_insert(state.now);
@@ -182,9 +177,9 @@ impl Clocks {
     }
 
     /// The offset that the voters' clocks support at present, if there is one.
-    fn majority(&self, state: &State, versions: &Versions) -> Option<Offset> {
+    fn majority(&self, state: &State) -> Option<Offset> {
         // Nodes of an older build cannot be asked, so their leader has to do without them.
-        let voters = Vec::from_iter(other_voters(state, versions));
+        let voters = Vec::from_iter(other_voters(state));
         let takes_part = |node| node == state.config.id || voters.contains(&node);
         if !state.is_leader() && !state.raft.configuration().has_quorum(takes_part) {
             return None;
@@ -196,10 +191,9 @@ impl Clocks {
     }
 }
 
-/// The voters that can answer, without this node.
-fn other_voters<'a>(state: &'a State, versions: &'a Versions) -> impl Iterator<Item = NodeId> {
-    let voters = state.raft.configuration().all_voters();
-    voters.filter(|voter| *voter != state.config.id && versions.is_shared(*voter, UNDO_VERSION))
+/// The voters without this node.
+fn other_voters(state: &State) -> impl Iterator<Item = NodeId> {
+    state.raft.configuration().all_voters().filter(|voter| *voter != state.config.id)
 }
 
 /// Chooses among the `offsets` of some of `count` clocks. `earlier` was chosen the last time.

@@ -2,10 +2,10 @@
 
 use crate::link::packet::Packet;
 use raft_kv_protocol::binary;
-use raft_kv_protocol::wire::{DecodeError, Frame, VERSION_MIN};
+use raft_kv_protocol::wire::{BASE_VERSION, DecodeError, Frame};
 
 /// The protocol version of a packet, and the variant number of [`Frame::Peer`].
-const PACKET_HEADER: [u8; 2] = [VERSION_MIN, 3];
+const PACKET_HEADER: [u8; 2] = [BASE_VERSION, 3];
 
 /// One message on a connection between peers.
 #[derive(Clone, Debug, PartialEq, Eq)]

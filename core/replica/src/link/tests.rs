@@ -1,11 +1,9 @@
 use super::channel::Channel;
 use super::*;
 use crate::Leadership;
-use crate::StateCheckId;
-use crate::StateCheckMessage;
 use crate::Testimony;
 use crate::link::{Lane, Packet, Part, Prefix};
-use raft_kv_consensus::{Body, Durable, Entry, Member, Message, Payload, VoteRejection};
+use raft_kv_consensus::{Body, Entry, Member, Message, Payload};
 use raft_kv_protocol::api::{Caller, Condition, Write};
 use raft_kv_protocol::id::{EntryId, Incarnation, Index, Round, StartId, StreamId, Ticket};
 use raft_kv_protocol::time::ClusterTime;
@@ -297,40 +295,6 @@ fn recalled_start_exposes_a_stale_copy_until_a_new_link_replaces_it() {
     let connection = link_to(&mut links, at(0), new(3)).unwrap();
     links.closed(at(0), connection, Failure::Refused);
     assert_eq!(links.check_process(at(0), &new(2)), stale);
-}
-
-#[test]
-fn message_is_dropped_if_the_build_of_its_recipient_cannot_decode_it() {
-    let check = StateCheckId { index: Index(1), time: ClusterTime(0) };
-    let vote = |rejection| {
-        let (election_term, incarnation) = (Term(2), Incarnation(2));
-        message(Body::RequestVoteReply { election_term, pre_vote: true, incarnation, rejection })
-    };
-    let old = [vote(None), PeerBody::StateCheck(StateCheckMessage::Hash { check, hash: 1 })];
-    let new = [
-        vote(Some(VoteRejection::Unconfirmed)),
-        PeerBody::StateCheck(StateCheckMessage::HashOfCopy { check, hash: 1 }),
-        testimony(None),
-    ];
-    let all = [&old[..], &new].concat();
-    let (from, incarnation, to) = (NodeId(1), Incarnation(1), NodeId(2));
-    let config = crate::Config::new(from, incarnation, Vec::new(), 1);
-    let replica = Replica::restore(config, Durable::default(), at(0)).unwrap();
-    for (cluster_version_max, expected) in [(3, &old[..]), (4, &all)] {
-        let mut links = links(1);
-        let peer = PeerId { cluster_version_max, ..process(2, 1) };
-        let connection = link_to(&mut links, at(0), peer).unwrap();
-        let envelopes = all.iter().cloned().map(|body| Envelope { from, incarnation, to, body });
-        links.send(at(0), &replica, envelopes.collect());
-        let mut sent = Vec::new();
-        while let Some(PeerFrame::Packet(packet)) = links.next_frame(at(0), connection) {
-            sent.extend(packet.parts.into_iter().filter_map(|part| match part {
-                Part::Message(body) => Some(body),
-                _ => None,
-            }));
-        }
-        assert_eq!(sent, expected);
-    }
 }
 
 fn testimony(current: Option<Leadership>) -> PeerBody {

@@ -61,7 +61,7 @@ impl Replica {
 
     /// Asks the voters for their wall clocks, if that is due.
     pub(super) fn compare_clocks(&mut self) {
-        for (to, question) in self.clocks.poll(&self.state, &self.versions) {
+        for (to, question) in self.clocks.poll(&self.state) {
             self.send(to, PeerBody::Clock(question));
         }
     }

@@ -3,7 +3,6 @@
 use crate::PeerBody;
 use crate::Replica;
 use crate::health::history_check::{Admission, Testimony, Verdict, Witness};
-use crate::message::TESTIMONY_VERSION;
 use crate::recall::Recall;
 use raft_kv_consensus::{Hint, Hold, Message};
 use raft_kv_protocol::id::{Incarnation, NodeId};
@@ -48,7 +47,6 @@ impl Replica {
         let admission = witness.map(|witness| witness.admit(&self.state, from, message));
         match admission {
             None | Some(Admission::Accept) => true,
-            _ if !self.versions.is_shared(from, TESTIMONY_VERSION) => true,
             Some(Admission::Drop) => false,
             Some(Admission::Ask) => {
                 // No leader's history changes what the weightier holds say.
@@ -71,8 +69,7 @@ impl Replica {
         let Verdict { hold, is_upheld, replies, questions } =
             witness.on_testimony(&self.state, (from, incarnation), testimony);
         if replies {
-            // The sender can read it, even if the report of its version has been forgotten.
-            self.send_testimony(from, false);
+            self.testify(from, false);
         }
         for peer in questions {
             self.testify(peer, true);
@@ -100,12 +97,6 @@ impl Replica {
     }
 
     fn testify(&mut self, to: NodeId, is_question: bool) {
-        if self.versions.is_shared(to, TESTIMONY_VERSION) {
-            self.send_testimony(to, is_question);
-        }
-    }
-
-    fn send_testimony(&mut self, to: NodeId, is_question: bool) {
         if let Some(witness) = &self.witness
             && to != self.state.config.id
         {

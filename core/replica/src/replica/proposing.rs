@@ -42,7 +42,7 @@ impl Replica {
         if has_renewals {
             self.renewal_rounds.on_round(&self.state);
         }
-        let time = self.clocks.time_for_command(&self.state, &self.versions);
+        let time = self.clocks.time_for_command(&self.state);
         proposal.commands.iter_mut().for_each(|batched| batched.command.time = time);
         if proposal.commands.len() > 1 && self.state.cluster_version() >= BATCH_VERSION {
             let bytes = Batch::encode(&proposal.commands, &mut self.proposals.buffer);
@@ -68,7 +68,7 @@ impl Replica {
     /// Proposes a command of the leader itself, which bypasses the window.
     pub(super) fn propose_own(&mut self, write: Write) -> Result<EntryId, Error> {
         self.propose_batch();
-        let time = self.clocks.time_for_command(&self.state, &self.versions);
+        let time = self.clocks.time_for_command(&self.state);
         self.append(Command { time, ..Command::of(Caller::Node, None, write) }.encode())
     }
 

@@ -12,7 +12,6 @@ use crate::Dropped;
 use crate::Fetched;
 use crate::LogRead;
 use crate::Replica;
-use crate::message::TESTIMONY_VERSION;
 use crate::storage::CloneHolder;
 use raft_kv_consensus::internal::injected::{Bug, injected};
 use raft_kv_consensus::{self as raft, ChunkRequest, Hint, LogSize};
@@ -145,11 +144,7 @@ impl Replica {
             }
             Fetched::Chunk { request, data, done } => {
                 self.state_checks.on_sending(&self.state, request.last.index);
-                // A node that acts as an older build never hears which stores are copies.
-                if done
-                    && self.versions.supports(TESTIMONY_VERSION)
-                    && !self.state_checks.may_send(&self.state, request.last.index)
-                {
+                if done && !self.state_checks.may_send(&self.state, request.last.index) {
                     return self.state_checks.hold(request, data);
                 }
                 raft::Input::Chunk { request, data, done }

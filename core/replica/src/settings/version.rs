@@ -45,15 +45,6 @@ impl Versions {
         self.reported.insert(node, version);
     }
 
-    pub(crate) fn supports(&self, version: u32) -> bool {
-        self.own >= version
-    }
-
-    /// Whether this node and `peer` are both known to support `version`.
-    pub(crate) fn is_shared(&self, peer: NodeId, version: u32) -> bool {
-        self.supports(version) && self.reported.get(&peer).is_some_and(|theirs| *theirs >= version)
-    }
-
     pub(crate) fn is_outdated(&self, state: &State) -> bool {
         state.cluster_version() > self.own
     }

@@ -50,7 +50,7 @@ pub fn clients(measurements: &[Measurement], measure: Measure) -> Vec<VNode> {
     table(&["Client", "Node"], &COLUMNS, measure, rows.collect())
 }
 
-fn client(ClientRow { node, total, per_second, has_operations }: &ClientRow) -> VNode {
+fn client(ClientRow { node, total, per_second }: &ClientRow) -> VNode {
     let user = match &total.usage.user {
         Some(user) => format::truncate(&escape::key(user.as_bytes())),
         None if total.usage.needs_login => "no log-in".to_owned(),
@@ -60,10 +60,8 @@ fn client(ClientRow { node, total, per_second, has_operations }: &ClientRow) -> 
         .child(VNode::new("bdi").text(user))
         .child(VNode::of("span", "muted").text(format::truncate(&total.usage.address)))
         .children(total.is_console.then(|| VNode::of("span", "console-mark").text("console")));
-    let figures = COLUMNS.map(|(measure, ..)| match measure {
-        Measure::Reads | Measure::Writes if !has_operations => VNode::new("td").text("–"),
-        _ => figure(measure, measure.of_client(per_second) as f64),
-    });
+    let figures =
+        COLUMNS.map(|(measure, ..)| figure(measure, measure.of_client(per_second) as f64));
     VNode::new("tr").child(name).child(VNode::new("td").text(node.to_string())).children(figures)
 }
 
@@ -104,6 +102,6 @@ pub fn remark(top: &Top, measurements: &[Measurement], state: Option<&ClusterSta
             format!("A node has refused: {}.", format::truncate(&error.to_string()))
         }
         (None, Some(nodes)) => format!("There are no recent figures from {nodes}."),
-        (None, None) => load::older_nodes(measurements).unwrap_or_default(),
+        (None, None) => String::new(),
     }
 }
