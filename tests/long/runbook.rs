@@ -1,5 +1,5 @@
-//! Checks the manual's procedures for operators. tests/long/docs/runbook.py runs their commands, and
-//! compares their output.
+//! Checks the manual's procedures for operators. docs/runbook.py beside this file runs their
+//! commands, and compares their output.
 
 use raft_kv_launcher::{Cluster, binary, skipped};
 use std::fs;

@@ -314,7 +314,7 @@ fn peers_with_automatic_tls_find_themselves_in_a_list_of_names() {
     let is_etcds_line = |line: &str| line.contains("established TCP streaming connection with");
     members.cluster.diagnostics(1).wait_for("etcd's line", is_etcds_line);
     for name in ["cert.pem", "key.pem"] {
-        let file = members.cluster.data_dir(1).join("../fixtures/peer").join(name);
+        let file = members.cluster.data_dir(1).join("fixtures/peer").join(name);
         assert!(fs::read_to_string(file).unwrap().starts_with("-----BEGIN"));
     }
 }

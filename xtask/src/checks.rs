@@ -93,7 +93,7 @@ const TEST: &[Stage<'_>] = &[
             Step { name: "tools", run: install_tools },
             Step { name: "linters", run: crate::lints::run },
         ],
-        &[Step { name: "lints", run: || run::run(&mut shared_build::everything()) }],
+        &[Step { name: "lints", run: build_with_lints }],
         &[Step { name: "page", run: build_page }],
     ],
     &[&[Step { name: "tests", run: || tools::fault_injection().and_then(|()| host_tests::run()) }]],
@@ -138,7 +138,7 @@ const VERIFY: &[Step] = &[
 
 pub(crate) fn test(arguments: &[&str]) -> Result {
     if arguments.is_empty() {
-        println!("On two cores, the first run takes about 20 minutes.");
+        println!("On two cores, the first run takes 20 to 30 minutes.");
         println!("`cargo xtask test CRATE` is for the time between two edits.");
         return run_stages(TEST, &[]);
     }
@@ -164,6 +164,11 @@ fn install_tools() -> Result {
     tools::axe()?;
     tools::wasm_pack()?;
     crate::recipes::install_tools().map(drop)
+}
+
+fn build_with_lints() -> Result {
+    run::run(&mut shared_build::everything())?;
+    run::run(&mut shared_build::with_clippy(cargo(["build", "--workspace", "--test=e2e"])))
 }
 
 /// Also embeds the page in the binaries, which must not change once the tests run them.

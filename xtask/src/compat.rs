@@ -1,4 +1,5 @@
-//! `cargo xtask compat`: runs programs written for etcd on raft-kv. The checks are in tests/long/compat.
+//! `cargo xtask compat`: runs programs written for etcd on raft-kv. The checks are in
+//! tests/long/compat.
 
 use crate::run::{self, Result, cargo};
 use crate::steps::{Step, run_steps};

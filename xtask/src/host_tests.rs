@@ -27,8 +27,6 @@ pub(crate) fn run() -> Result {
     let messages = shared_build::messages(shared_build::everything())?;
     shared_build::check_that_it_is_shared()?;
     let mut jobs = Vec::from_iter(messages.iter().filter_map(Job::from_message));
-    // The step `journeys` runs it, once the page is built.
-    jobs.retain(|job| job.name != "e2e/e2e");
     let doctests = shared_build::with_clippy(cargo(["test", "--workspace", "--doc"]));
     jobs.push(Job { name: "doctests".into(), command: doctests });
     // The process tests take longest, so they start first.

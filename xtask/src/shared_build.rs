@@ -20,9 +20,9 @@ pub(crate) fn with_clippy(mut command: Command) -> Command {
     command
 }
 
-/// Builds every library, program, example and test.
+/// Builds every library, program, example and test, except for the tests in web/e2e.
 pub(crate) fn everything() -> Command {
-    with_clippy(cargo(["build", "--workspace", "--bins", "--examples", "--tests", "--test=e2e"]))
+    with_clippy(cargo(["build", "--workspace", "--bins", "--examples", "--tests"]))
 }
 
 /// Builds `raft-kv` and `raft-cli` into target/debug.

@@ -11,7 +11,8 @@ pub(crate) fn run() -> Result {
     let packages = tools::go_packages()?;
     let packages = path::absolute(&packages).map_err(file_error(&packages))?;
     let programs = ["tutorial-go", "tutorial"].map(|name| debug.join("examples").join(name));
-    // The flags and the cache are those of tests/long/compat/go_suites.py, which builds the client too.
+    // The flags and the cache are those of tests/long/compat/go_suites.py, which builds the client
+    // too.
     run::run(
         Command::new(packages.join("usr/bin/go"))
             .args(["build", "-trimpath", "-gcflags=all=-l -dwarf=false", "-o"])

@@ -72,13 +72,13 @@ impl Requests {
 }
 
 /// One encoded put per client, on scattered keys.
-pub fn puts(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<u8>> {
+fn puts(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<u8>> {
     writes(clients, round, keys, value_bytes, |_, put| Condition::Any.put(put))
 }
 
 /// Like [`puts`], but as Kubernetes updates an object: `if mod_revision == R then put else get`.
 /// The earlier rounds must have written every key.
-pub fn updates(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<u8>> {
+fn updates(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<u8>> {
     writes(clients, round, keys, value_bytes, |number, put| {
         let failure = vec![Op::Range(Range::new(KeyRange::Key(put.key.clone())))];
         // Write 0 creates revision 2, and the keys repeat in the same order.
@@ -110,7 +110,7 @@ fn writes(
 }
 
 /// One encoded linearizable get per client.
-pub fn gets(clients: u64, round: u64, keys: u64) -> Vec<Vec<u8>> {
+fn gets(clients: u64, round: u64, keys: u64) -> Vec<Vec<u8>> {
     (0..clients)
         .map(|client| {
             let read = Read::get(key(round * clients + client, keys));

@@ -38,8 +38,11 @@ pub fn size(text: &str) -> Result<u64, String> {
 /// # Errors
 /// It is no duration, or it has the unit `M`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    // Go also takes a plus sign.
+    // Go also takes a plus sign, and a zero without a unit.
     let text = text.trim().trim_start_matches('+');
+    if text == "0" {
+        return Ok(Duration::ZERO);
+    }
     let duration = sum_of_terms(&text.to_ascii_lowercase())
         .ok_or("not a duration; write it like 30s, 10m, 1h30m or 7d")?;
     if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
@@ -141,6 +144,7 @@ mod tests {
         {
             assert_eq!(duration(text), Ok(Duration::from_mins(90)), "{text}");
         }
+        assert_eq!(duration("0"), Ok(Duration::ZERO));
         let error = duration("10M").unwrap_err();
         assert!(error.contains("10m for minutes") && error.contains("10months"), "{error}");
         for text in [

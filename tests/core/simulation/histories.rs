@@ -7,6 +7,10 @@ use raft_kv_sim::linearizability::{Call, Operation, Outcome, check};
 use raft_kv_sim::{Options, Sim};
 use raft_kv_testbed::sweep;
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+/// A seed, the operations of its clients, and their effects.
+type History = (u64, Vec<Operation>, Vec<Effect>);
 
 /// Enough histories for each mutation to apply in many places.
 fn seeds() -> u64 {
@@ -149,16 +153,20 @@ fn created_revision(operation: &Operation) -> Option<Revision> {
 }
 
 /// The seed, client history and committed writes of each run.
-fn histories() -> impl Iterator<Item = (u64, Vec<Operation>, Vec<Effect>)> {
-    (0..seeds()).map(|seed| {
-        let mut sim = Sim::new(Options::swarm(seed));
-        while sim.step() {}
-        let history: Vec<Operation> = sim.history().iter().cloned().collect();
-        // The clients that keep no history have keys of their own.
-        let keys: BTreeSet<_> = history.iter().map(|operation| operation.key.clone()).collect();
-        let effects = sim.effects().iter().filter(|effect| keys.contains(&effect.key));
-        (seed, history, effects.cloned().collect())
-    })
+fn histories() -> impl Iterator<Item = History> {
+    // The runs take longer than the checks, so all tests share them.
+    static ALL: LazyLock<Vec<History>> = LazyLock::new(|| (0..seeds()).map(history_of).collect());
+    ALL.iter().cloned()
+}
+
+fn history_of(seed: u64) -> History {
+    let mut sim = Sim::new(Options::swarm(seed));
+    while sim.step() {}
+    let history: Vec<Operation> = sim.history().iter().cloned().collect();
+    // The clients that keep no history have keys of their own.
+    let keys: BTreeSet<_> = history.iter().map(|operation| operation.key.clone()).collect();
+    let effects = sim.effects().iter().filter(|effect| keys.contains(&effect.key));
+    (seed, history, effects.cloned().collect())
 }
 
 /// Applies `mutate` at up to 4 positions of each history, and asserts that both checkers reject the

@@ -45,8 +45,11 @@ pub fn is_committed(output: &CommandOutput) -> bool {
 /// Polls until `holds` returns true. Panics after [`WAIT_TIMEOUT`].
 pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + WAIT_TIMEOUT;
+    let mut pause = Duration::from_millis(10);
     while !holds() {
         assert!(Instant::now() < deadline, "timed out after {WAIT_TIMEOUT:?} waiting until {what}");
-        std::thread::sleep(Duration::from_millis(10));
+        std::thread::sleep(pause);
+        // Many conditions start `raft-cli`, which would take the CPU from what they wait for.
+        pause = (2 * pause).min(Duration::from_millis(160));
     }
 }

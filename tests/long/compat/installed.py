@@ -86,7 +86,8 @@ class Installed:
 
 def install_from_git(root):
     """Runs the README's command outside the checkout, where no configuration of cargo applies."""
-    command = [f"file://{ROOT}" if it == "URL" else it for it in readme_command("cargo install")]
+    words = ["env", *readme_command(r"\w+=1 cargo install")]
+    command = [f"file://{ROOT}" if it == "URL" else it for it in words]
     print(f"Running {shlex.join(command)}; this takes many minutes", flush=True)
     # `cargo xtask` passes the checkout's settings on in variables.
     names = ["PATH", "HOME", "CARGO_HOME", "RUSTUP_HOME", "RUSTUP_TOOLCHAIN"]
@@ -95,6 +96,7 @@ def install_from_git(root):
         for name, value in os.environ.items()
         if name in names or re.search(r"proxy|CERT|^CARGO_(HTTP|REGISTR)", name, re.IGNORECASE)
     }
+    output(*readme_command("rustup target"), cwd="/", env=env)
     output(*command, "--force", "--root", root, cwd="/", env=env, timeout=INSTALL_SECONDS)
 
 

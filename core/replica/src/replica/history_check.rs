@@ -1,4 +1,4 @@
-//! Executes what the [witness](crate::health::history_check) decides, and keeps what a node recalls.
+//! Executes what the [check of a leader's history](crate::health::history_check) decides.
 
 use crate::PeerBody;
 use crate::Replica;

@@ -4,9 +4,9 @@
 //! snapshots merely cut the log in memory, and a restart [rebuilds](raft_kv_log::wal::Rebuild) them
 //! from the log on disk. The [storage](crate::storage) decides which become checkpoints.
 //!
-//! A leader has its driver encode a snapshot into a [file](crate::storage::fetches), and sends that. The
-//! follower writes the chunks to a file, drops its old state, and loads the file as it would after
-//! a restart.
+//! A leader has its driver encode a snapshot into a [file](crate::storage::fetches), and sends
+//! that. The follower writes the chunks to a file, drops its old state, and loads the file as it
+//! would after a restart.
 
 use crate::Dropped;
 use crate::Fetched;

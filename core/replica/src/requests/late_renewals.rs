@@ -1,9 +1,9 @@
-//! Keeps the answer to a renewal true.
+//! Decides whether a renewal has taken so long that it must be repeated.
 //!
 //! A lease's time to live restarts when the leader proposes the renewal, but an etcd client counts
 //! it from the answer. After a stall of the log or of a link, that answer would promise time which
-//! has passed already, and the lease may even have ended. A [call](crate::requests::calls) therefore repeats
-//! a renewal that has taken a second or more.
+//! has passed already, and the lease may even have ended. A [call](crate::requests::calls)
+//! therefore repeats a renewal that has taken a second or more.
 //!
 //! With slow disks, every renewal takes that long. Once a repetition has been late too, the node
 //! stops repeating, and answers with the time that is really left.

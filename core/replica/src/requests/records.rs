@@ -97,7 +97,7 @@ pub(crate) enum Stage {
     Paused { until: Instant },
     /// A write waits for room in the [window](crate::requests::write_queue).
     Queued(Box<ClientWrite>),
-    /// A write is among the leader's [proposals](crate::requests::batches), and waits to be applied.
+    /// A write is in a leader's [batch](crate::requests::batches), and waits to be applied.
     Proposed { slot: Slot, count_replicas: bool },
     /// An applied write waits for slower replicas, in order to count them.
     Counting(Box<(Applied, Txn)>),
