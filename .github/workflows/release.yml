@@ -85,6 +85,10 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v5
+      # It installs mdBook and lychee.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: cargo xtask site
       - uses: actions/upload-pages-artifact@v4
         with:

@@ -1,5 +1,5 @@
-//! Entry points for coverage-guided fuzzing. The `properties` test target runs the same checks on
-//! seeded random input.
+//! Entry points for coverage-guided fuzzing. The modules `properties` in tests/core and tests/node
+//! run the same checks on seeded random input.
 
 #[path = "../../tests/core/properties/archives.rs"]
 mod archives;

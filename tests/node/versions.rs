@@ -102,7 +102,7 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
 
 #[test]
 #[ignore = "needs a second build; `cargo xtask verify upgrade` runs it"]
-fn release_0_4_can_be_upgraded_to_this_build() {
+fn previous_release_can_be_upgraded_to_this_build() {
     upgrade_under_load(RELEASED, CURRENT);
 }
 

@@ -13,7 +13,7 @@ use std::process::Command;
 pub(crate) const TEST_HELP: &str = "\
 usage: cargo xtask test [STEP | CRATE]...
 
-Without arguments, it runs what CI runs. The steps of a paragraph overlap, and
+Without arguments, it runs what CI runs. Some steps of a paragraph overlap, and
 after a failure no later paragraph begins.
 
   format     rustfmt
@@ -93,8 +93,8 @@ const TEST: &[Stage<'_>] = &[
             Step { name: "tools", run: install_tools },
             Step { name: "linters", run: crate::lints::run },
         ],
-        &[Step { name: "lints", run: build_with_lints }],
-        &[Step { name: "page", run: build_page }],
+        // Each build keeps all cores busy, and the page needs the bundler from the first.
+        &[Step { name: "lints", run: build_with_lints }, Step { name: "page", run: build_page }],
     ],
     &[&[Step { name: "tests", run: || tools::fault_injection().and_then(|()| host_tests::run()) }]],
     &[
@@ -138,7 +138,7 @@ const VERIFY: &[Step] = &[
 
 pub(crate) fn test(arguments: &[&str]) -> Result {
     if arguments.is_empty() {
-        println!("On two cores, the first run takes 20 to 30 minutes.");
+        println!("On two cores, the first run takes about 30 minutes.");
         println!("`cargo xtask test CRATE` is for the time between two edits.");
         return run_stages(TEST, &[]);
     }

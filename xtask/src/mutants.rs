@@ -39,12 +39,19 @@ const SLICE: [&str; 1] = ["consensus/src/quorum.rs"];
 const UNVIABLE: &str = "unviable.txt";
 
 /// The modules that are mutated by default, with their submodules.
-const MODULES: [&str; 7] = [
+const MODULES: [&str; 14] = [
     "core/protocol/src/api",
     "core/store/src/values",
     "core/store/src/store",
     "consensus/src",
+    "core/replica/src/health",
+    "core/replica/src/jobs",
+    "core/replica/src/message",
     "core/replica/src/replica",
+    "core/replica/src/requests",
+    "core/replica/src/settings",
+    "core/replica/src/state",
+    "core/replica/src/storage",
     "core/protocol/src/client",
     "core/log/src/wal",
 ];

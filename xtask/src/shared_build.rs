@@ -36,6 +36,7 @@ pub(crate) fn binaries_without_lints() -> Command {
 }
 
 /// Builds the program `name` into target/debug.
+/// Add [`with_clippy`] to share the build of the tests.
 pub(crate) fn program(name: &str) -> Command {
     // Cargo enables the features of the tests only if a test is among the targets. This is the one
     // that needs the fewest crates.

@@ -20,7 +20,7 @@ the help of every command, a search index and the playground. Fails on a link to
 missing page, anchor or file of the repository. Open index.html there.
 
 --no-build takes the binaries in target/debug and the page in web/dist as they
-are. mdbook and lychee are taken from PATH, or installed with micromamba or cargo.
+are. mdbook and lychee are taken from PATH, or installed with micromamba.
 ";
 
 const SUMMARY: &str = "docs/SUMMARY.md";

@@ -1,7 +1,8 @@
 //! `cargo xtask web`: builds the page as static files in web/dist.
 
 use crate::run::{self, Result, cargo, file_error};
-use crate::{shared_build, tools};
+use crate::shared_build::{self, with_clippy};
+use crate::tools;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -30,6 +31,8 @@ pub(crate) const SINGLE_FILE: &str = "raft-kv.html";
 
 /// The limit on the gzipped size of all files that a browser loads from a server.
 const GZIPPED_BYTES_MAX: u64 = 2_300_000;
+
+const BUNDLER: &str = "raft-kv-bundler";
 
 const DEFAULT_PORT: u16 = 8080;
 
@@ -69,7 +72,12 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
 
 /// Builds the page into web/dist. With [`Profile::Dist`], fails if the page is too large.
 pub(crate) fn build(profile: Profile) -> Result {
-    run::both(|| compile(profile), || run::run(&mut shared_build::program("raft-kv-bundler")))?;
+    build_with(profile, shared_build::program(BUNDLER))
+}
+
+/// The same, with the command that builds the bundler.
+fn build_with(profile: Profile, mut build_bundler: Command) -> Result {
+    run::both(|| compile(profile), || run::run(&mut build_bundler))?;
     bundle(profile, Path::new(DIST))?;
     if profile == Profile::Dist && gzipped_bytes(Path::new(DIST))? > GZIPPED_BYTES_MAX {
         let limit = GZIPPED_BYTES_MAX / 1000;
@@ -80,11 +88,12 @@ pub(crate) fn build(profile: Profile) -> Result {
 
 /// Builds the released page for `native/build.rs`, with no other packages than it needs.
 fn build_for_install(dir: &Path) -> Result {
-    let mut bundler = cargo(["build", "--locked", "--package=raft-kv-bundler"]);
     // Without the target, nothing else is worth waiting for.
     tools::check_rust_target(tools::WASM)?;
-    run::both(|| compile(Profile::Dist), || run::run(&mut bundler))?;
-    bundle(Profile::Dist, dir)
+    let bundler = |command| cargo([command, "--locked", "--quiet", "--package", BUNDLER]);
+    run::both(|| compile(Profile::Dist), || run::run(&mut bundler("build")))?;
+    // That script names the host as the target, so only cargo knows where the program is.
+    run::run(bundler("run").arg("--").arg(module(Profile::Dist)?).arg(dir).arg("--release"))
 }
 
 /// Compiles the page's module.
@@ -101,7 +110,7 @@ pub(crate) fn compile(profile: Profile) -> Result {
 
 /// Turns the module into the files of the page. The bundler must have been built.
 pub(crate) fn bundle(profile: Profile, dir: &Path) -> Result {
-    let mut bundler = Command::new(run::target_dir()?.join("debug/raft-kv-bundler"));
+    let mut bundler = Command::new(run::target_dir()?.join("debug").join(BUNDLER));
     bundler.arg(module(profile)?).arg(dir);
     if profile == Profile::Dist {
         bundler.arg("--release");
@@ -126,7 +135,8 @@ fn gzipped_bytes(dir: &Path) -> Result<u64> {
 
 /// Builds the page and runs web/e2e with these test harness arguments.
 pub(crate) fn end_to_end(profile: Profile, arguments: &[&str]) -> Result {
-    run::both(|| tools::browser().and_then(|()| tools::axe().map(drop)), || build(profile))?;
+    let install = || tools::browser().and_then(|()| tools::axe().map(drop));
+    run::both(install, || build_with(profile, with_clippy(shared_build::program(BUNDLER))))?;
     // The binaries embed the page.
     run::run(&mut shared_build::binaries())?;
     run::run(shared_build::test("e2e").args(arguments))
@@ -142,7 +152,8 @@ pub(crate) fn compile_tests() -> Result {
 pub(crate) fn test_in_browser() -> Result {
     tools::check_rust_target(tools::WASM)?;
     tools::browser()?;
-    run::run(shared_build::program("wasm-bindgen").arg("--bin=wasm-bindgen-test-runner"))?;
+    let mut runner = with_clippy(shared_build::program("wasm-bindgen"));
+    run::run(runner.arg("--bin=wasm-bindgen-test-runner"))?;
     // `no-install` makes it use those two programs, instead of downloading its own.
     let mut command = tools::wasm_pack()?;
     command.args(["test", "--mode", "no-install", "--headless", "--chrome", "web"]);

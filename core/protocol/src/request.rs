@@ -233,8 +233,8 @@ pub struct Status {
     /// node can log nothing more.
     #[serde(default)]
     pub full_disk: Option<FullDisk>,
-    /// How much of its retention this node's undo history spans. Release 0.4 does not tell. A
-    /// binary frame has it at its end, where an older client can be spared it.
+    /// How much of its retention this node's undo history spans. A binary frame has it at its end,
+    /// where a client of protocol version 8 can be spared it.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::text::only")]
     pub undo: Option<UndoStatus>,
 }

@@ -68,7 +68,7 @@ fn generate_bindings(module: &Path, dir: &Path) -> Result {
     // Unlike an ES module, a plain script can be inlined into both the page and its worker.
     bindgen.input_path(module).no_modules(true).map_err(failed)?;
     bindgen.typescript(false).remove_name_section(true).omit_default_module_path(false);
-    bindgen.demangle(false).generate(dir).map_err(failed)
+    bindgen.generate(dir).map_err(failed)
 }
 
 /// Concatenates the style sheets that index.html links to, so that they load in one request.

@@ -178,12 +178,7 @@ impl Clocks {
 
     /// The offset that the voters' clocks support at present, if there is one.
     fn majority(&self, state: &State) -> Option<Offset> {
-        // Nodes of an older build cannot be asked, so their leader has to do without them.
         let voters = Vec::from_iter(other_voters(state));
-        let takes_part = |node| node == state.config.id || voters.contains(&node);
-        if !state.is_leader() && !state.raft.configuration().has_quorum(takes_part) {
-            return None;
-        }
         let answers = voters.iter().filter_map(|voter| self.peers.get(voter)?.answer);
         let valid = answers.filter(|(_, at)| state.now - *at < ANSWER_VALIDITY);
         let offsets = valid.map(|(offset, _)| offset).chain([self.own.1]);

@@ -82,7 +82,7 @@ pub(crate) enum Query {
     Diagnostics,
     /// The text of `/metrics`.
     Metrics,
-    /// What the clients use, in the form of release 0.4.
+    /// What the clients use, without the load by prefix.
     Clients,
     /// The load by client and by prefix.
     Load,
